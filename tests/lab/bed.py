@@ -483,6 +483,8 @@ WIPE = """\
 systemctl --quiet disable --now overweave-boot.service overweave-backup.timer 2>/dev/null
 systemctl --quiet disable --now overweave-address.service overweave-consul.service 2>/dev/null
 systemctl --quiet disable --now overweave-tunnel.service 2>/dev/null
+sh /etc/overweave/tunnel/guard.sh down 2>/dev/null
+sh /etc/overweave/tunnel/routes.sh set < /dev/null 2>/dev/null
 rm -rf /var/backups/overweave /var/lib/systemd/timers/stamp-overweave-backup.timer
 rm -rf /etc/systemd/system/docker.service.d /etc/overweave /var/lib/overweave /etc/docker/daemon.json
 rm -f /etc/systemd/system/overweave-boot.service /etc/systemd/system/overweave-backup.*

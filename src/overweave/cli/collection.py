@@ -26,6 +26,7 @@ TASKS = {
     ),
     "store_secrets": ("rotate-gossip-key", "rotate-certificates", "store-token"),
     "swarm": ("rotate-join-tokens", "swarm-unlock-key", "unlock-swarm", "rotate-unlock-key"),
+    "tunnel": ("leave-tunnel", "rotate-tunnel-keys"),
     "migrate": ("migrate",),
     "networks": ("apply-networks", "networks"),
     "backends": ("backends",),

@@ -101,14 +101,22 @@ def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], Non
     return ask
 
 
-def show_plan(session: Session, json: str | None, *, replace_network: bool = False, batch: Batch) -> None:
-    """Show what a deployment would do."""
+def show_plan(
+    session: Session,
+    json: str | None,
+    *,
+    replace_network: bool = False,
+    batch: Batch,
+    then: Plan | None = None,
+) -> None:
+    """Show what a deployment would do, and ``then`` what follows it."""
     checked, facts = pipeline.preflight(session, replace_network=replace_network)
     if json and not checked.passed:
         run.write(data.preflight(checked), json)
     plan = pipeline.make_deployment(
         session, facts, replace_network=replace_network, batch=batch, checked=checked
     )
+    plan = Plan(plan.stages + then.stages) if then else plan
     run.show(
         text.plan(plan, session.fleet.names),
         data.plan(plan) | {"findings": data.preflight(checked)["findings"]},

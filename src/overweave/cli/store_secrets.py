@@ -16,6 +16,7 @@ from overweave.overlay import deploy as pipeline
 from overweave.overlay.look import look, look_for_consul
 from overweave.overlay.proof.place import refuse_without_network
 from overweave.overlay.session import Session, refuse_without_consul
+from overweave.overlay.tunnel.keys import replace_keys
 from overweave.remote import certificates
 from overweave.remote.apply.run import apply
 from overweave.remote.steps import Plan
@@ -83,6 +84,8 @@ def rotate_certificates(
     and tests the overlay. If it is interrupted, the swarm continues; run the same command to wait for it
     again.
 
+    An encrypted tunnel gets new keys, too, as by `fab rotate-tunnel-keys`.
+
     Example: fab rotate-certificates -H host1,host2 --batch 1
     """
     batches = fleet.batch(batch)
@@ -94,10 +97,12 @@ def rotate_certificates(
         c, **hosts, progress=progress, task="rotate-certificates", only_looks=dry_run
     ) as session:
         facts = look(session)
-        if session.fleet.in_swarm:
+        keys = replace_keys(facts)
+        if session.fleet.in_swarm or keys:
             # Begin nothing that could not be proven afterwards.
             refuse_without_network(session, facts)
-            plan = of_swarm.certificates(facts)
+        if session.fleet.in_swarm:
+            plan = Plan(keys.stages + of_swarm.certificates(facts).stages)
             shown = text.plan(plan, session.fleet.names)
             if dry_run:
                 run.show(shown, data.plan(plan), json)
@@ -107,17 +112,25 @@ def rotate_certificates(
             matrix = changes.proven(session, look(session))
             conclude(matrix, files, progress, changed=True, plan=data.plan(plan)["stages"])
             return
+        if keys and session.fleet.store.in_etcd:
+            progress("", "`fab rotate-tunnel-keys` replaces the keys of the tunnel alone")
         refuse_without_consul(session.fleet)
         gossip_key.refuse_part(facts)
         session.taking_over = certificates.new_authority(certificates.now())
         if dry_run:
-            show_plan(session, json, batch=batches)
+            show_plan(session, json, batch=batches, then=keys)
             return
         done = pipeline.deploy(
             session, batch=batches, before=asking(session, yes=yes, stderr=files.on_stdout)
         )
         assert done.matrix is not None
-        conclude(done.matrix, files, progress, changed=bool(done.plan), plan=data.plan(done.plan)["stages"])
+        plan = done.plan
+        if keys and not done.matrix.failed:
+            # The deployment may have changed what the tunnels know of each other.
+            keys = replace_keys(done.facts)
+            apply(keys, changes.world(session))
+            plan = Plan(plan.stages + keys.stages)
+        conclude(done.matrix, files, progress, changed=bool(plan), plan=data.plan(plan)["stages"])
 
 
 @cluster_task(name="store-token", help={"file": "the file to write"}, positional=["file"])

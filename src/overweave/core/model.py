@@ -215,10 +215,12 @@ class Swarm:
 @dataclass(frozen=True)
 class Tunnel:
     """A WireGuard tunnel between all hosts, with the whole overlay inside. ``port``: its UDP port on each
-    host. ``subnet`` has the hosts' addresses in the tunnel; None: a range that is free on all hosts."""
+    host. ``subnet`` has the hosts' addresses in the tunnel; None: a range that is free on all hosts.
+    ``keeping``: hosts that the overlay knows by their own addresses, because it ran before the tunnel did."""
 
     port: int = 51820
     subnet: IPv4Network | None = None
+    keeping: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True)

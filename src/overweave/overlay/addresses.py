@@ -12,11 +12,10 @@ from overweave.core.errors import Refused
 from overweave.core.model import VXLAN_PORT, Host, Tunnel
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.interfaces import Interfaces
 from overweave.remote.facts.tunnel import INTERFACE
 
-from .tunnel.interface import tunnel_interfaces, tunnel_mtu
+from .tunnel.interface import kept_address, tunnel_interfaces, tunnel_mtu
 
 ENGINE_PORT = 2376
 """Nothing listens on it. It is only a part of an engine's name in the store, ``address:port``."""
@@ -165,7 +164,7 @@ def _in_subnet_of_all(
 
 def addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], list[Refused]]:
     """The advertise address of every host of a fleet, and a refusal for each host without one. With a tunnel,
-    it is the address in there, even before the tunnel exists."""
+    it is the address in there, even before the tunnel exists, unless the host keeps its own."""
     own, refused = underlay_addresses(facts)
     fleet = facts.fleet
     if fleet.tunnel is None:
@@ -174,24 +173,14 @@ def addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], list[Refused]]:
     mtu = tunnel_mtu(facts, (advertise.mtu for advertise in own.values()))
     chosen = {}
     for name in own:
-        if (member := _in_swarm_outside(facts.hosts[name])) is not None:
-            chosen[name] = member
+        if name in inside and name in fleet.tunnel.keeping:
+            chosen[name] = replace(own[name], mtu=mtu)
         elif name in inside:
             address = str(inside[name].ip)
             chosen[name] = Advertise(INTERFACE, address, mtu, address)
         else:
             refused.append(_no_room(fleet.tunnel, name))
     return chosen, refused
-
-
-def _in_swarm_outside(host: HostFacts) -> Advertise | None:
-    """The address at which a swarm knows a host, if it is not in the tunnel: a node keeps it."""
-    if not isinstance(host.engine, Engine) or not host.engine.member.active:
-        return None
-    own = host.interfaces.holding(host.advertised)
-    if own is None or own.name == INTERFACE:
-        return None
-    return Advertise(own.name, host.advertised, own.mtu, host.advertised)
 
 
 def _no_room(tunnel: Tunnel, name: str) -> Refused:
@@ -210,7 +199,10 @@ def underlay_addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], list[Re
     if fleet.tunnel:
         outside = {name: _without_tunnel(host.interfaces) for name, host in hosts.items()}
         given = {host.name: (host, outside[host.name], hosts[host.name].reached_at) for host in fleet.hosts}
-        chosen, refused = choose_addresses(given)
+        # A node of a swarm has its address for good. Other engines follow the inventory.
+        fixed = (h.name for h in fleet.hosts if fleet.in_swarm or not h.advertise)
+        kept = {name: kept_address(hosts[name]) for name in fixed if name in fleet.tunnel.keeping}
+        chosen, refused = choose_addresses(given, kept)
         # The others may reach a host at its router. It only has to know where its packets leave.
         ways = {name: _way_out(outside[name]) for name in hosts if name not in chosen}
         leaving = {name: way for name, way in ways.items() if way and not fleet.host(name).advertise}

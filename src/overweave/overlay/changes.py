@@ -11,20 +11,24 @@ from overweave.overlay.proof.again import (
     SWARM_SETTLE_SECONDS,
     prove_until_settled,
 )
-from overweave.overlay.proof.matrix import Matrix
+from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
+from overweave.overlay.proof.matrix import CHECKS, Matrix
 from overweave.overlay.proof.run import prove
 from overweave.remote.apply.world import World
 from overweave.remote.facts.fleet import FleetFacts
 
 from .look import look
 from .session import Session
+from .tunnel.move import unrouted
 
 
 def world(session: Session) -> World:
     """What `apply` needs. A health gate can have the pairs of its hosts proven."""
 
     def prove_pairs_of(hosts: Sequence[str]) -> None:
-        matrix = proven(session, look(session))
+        facts = look(session)
+        # Hosts whose turn in a move is still to come send in clear.
+        matrix = proven(session, facts, Choice(names=CHECKS) if unrouted(facts) else OVERLAY_ONLY)
         red = [p for p in matrix.red if p.source in hosts or p.target in hosts]
         if red:
             pairs = ", ".join(f"{p.source} -> {p.target} ({' '.join(p.failed)})" for p in red[:10])
@@ -32,6 +36,8 @@ def world(session: Session) -> World:
                 f"the proof is red for {pairs}",
                 hint=matrix.causes[0].summary if matrix.causes else "`fab status` shows the gossip",
             )
+        if matrix.failed and not matrix.red:
+            raise OverweaveError(f"the proof is red: {matrix.summary}", hint="see `fab validate-overlay`")
 
     return World(
         session.hosts,
@@ -48,7 +54,7 @@ def world(session: Session) -> World:
     )
 
 
-def proven(session: Session, facts: FleetFacts) -> Matrix:
+def proven(session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY) -> Matrix:
     """The proof behind a change. `again.prove_until_settled` says what follows a red one.
 
     An engine keeps the row of a container that is gone. If another host gets the container's address, packets
@@ -57,7 +63,7 @@ def proven(session: Session, facts: FleetFacts) -> Matrix:
     """
     known = [facts]
     return prove_until_settled(
-        lambda: prove(session, known.pop() if known else look(session)),
+        lambda: prove(session, known.pop() if known else look(session), choice),
         lambda: repair.mend_rows(session, world(session)),
         clock=session.clock,
         progress=session.progress,

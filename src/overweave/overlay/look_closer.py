@@ -21,7 +21,8 @@ from overweave.remote.facts.store.remembered import Remembered
 
 from .addresses import addresses, vxlan_port
 from .session import Session
-from .tunnel.connections import connected
+from .tunnel.connections import connected, is_stale
+from .tunnel.move import unrouted
 from .tunnel.survey import look_before_tunnel
 
 
@@ -47,7 +48,7 @@ def look_closer(session: Session, facts: FleetFacts) -> FleetFacts:
     _, refused = addresses(facts)
     if refused:
         return replace(facts, machines=all_machines(), remembered=remember(session, facts))
-    if session.fleet.tunnel and not connected(facts):
+    if session.fleet.tunnel and (unrouted(facts) or is_stale(facts) or not connected(facts)):
         facts = look_before_tunnel(session, facts, meanwhile=look_at)
         return replace(facts, machines=all_machines(), remembered=remember(session, facts))
     # The programs that measure need a while to create their devices.

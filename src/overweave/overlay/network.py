@@ -80,8 +80,9 @@ def overlay_options(facts: FleetFacts, mtu: int | None, options: Mapping[str, st
 
 
 def carried(fleet: Fleet, mtu: int) -> int:
-    """Bytes that the hosts carry for overlays in one packet of ``mtu`` bytes: a tunnel takes its share."""
-    return mtu - WIREGUARD_OVERHEAD if fleet.tunnel else mtu
+    """Bytes that the hosts carry for overlays in one packet of ``mtu`` bytes: a tunnel takes its share,
+    unless the overlays were there before it."""
+    return mtu - WIREGUARD_OVERHEAD if fleet.tunnel and not fleet.tunnel.keeping else mtu
 
 
 def container_mtu(network: NetworkFact) -> int:

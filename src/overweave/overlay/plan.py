@@ -9,6 +9,7 @@ from overweave.core.errors import Refused, refuse
 from overweave.core.findings import Finding, Severity, refusals
 from overweave.core.model import ALL_AT_ONCE, AUTO, IMAGES, SWARM, Batch
 from overweave.overlay.cluster_store import deploy as cluster_store
+from overweave.overlay.cluster_store.host import running
 from overweave.overlay.preflight.checks import findings
 from overweave.overlay.swarm_mode import deploy as swarm
 from overweave.remote.facts import address_unit, boot_unit
@@ -26,6 +27,7 @@ from overweave.remote.steps import (
 
 from . import gateway_bridge
 from .network import LEFT_OVER
+from .tunnel import move
 from .tunnel.phases import close_ports, install
 
 HINT = "run `fab deploy-overlay`, which updates the whole fleet and says what restarts; then try again"
@@ -49,9 +51,21 @@ def plan_deployment(
     problems = findings(facts, replace_network=replace_network) if known is None else known
     refuse(refusals(findings_about(problems, about) if about else problems))
     overlay = BACKENDS[facts.fleet.backend](facts, batch=batch)
-    plan = Plan(install(facts).stages + overlay.stages + close_ports(facts).stages)
+    plan = _in_tunnel(overlay, facts, batch)
     refuse(refusals_about(plan, about) if about else ())
     return _guard(gateway_bridge.make_bridge_first(plan, facts), facts)
+
+
+def _in_tunnel(overlay: Plan, facts: FleetFacts, batch: Batch) -> Plan:
+    """The plan of the overlay, with what its tunnel needs before and behind it."""
+    if not move.is_outside(facts):
+        parts = [install(facts), move.update_routes(facts), overlay, close_ports(facts)]
+    elif all(running(facts.hosts[name]) for name in facts.fleet.names):
+        parts = [overlay, install(facts), move.move_in(facts, batch)]
+    else:
+        # No move can be proven yet. The next plan has it, and needs to know how the hosts reach each other.
+        parts = [overlay, install(facts)]
+    return Plan(tuple(stage for part in parts for stage in part.stages))
 
 
 def findings_about(problems: Iterable[Finding], about: Collection[str]) -> list[Finding]:

@@ -14,12 +14,14 @@ from overweave.remote.facts.swarm.nodes import LOCKED, Node
 from overweave.remote.gossip.islands import islands, unseen
 
 from .addresses import addresses
+from .tunnel.interface import is_up
+from .tunnel.move import unrouted
 
 
 @dataclass(frozen=True)
 class HostState:
     """One line of the table of hosts. ``sees``: how many other engines of the fleet this one sees alive in
-    the gossip."""
+    the gossip. ``tunnel``: the state of its encrypted tunnel, "" in a fleet without one."""
 
     name: str
     engine: str
@@ -27,6 +29,8 @@ class HostState:
     registered: bool
     sees: int
     store: str
+    tunnel: str = ""
+    tunnel_whole: bool = True
 
 
 @dataclass(frozen=True)
@@ -41,8 +45,10 @@ class State:
 
     @property
     def healthy(self) -> bool:
-        """Every engine runs, is registered and sees all others."""
-        return all(host.registered and host.sees == len(self.hosts) - 1 for host in self.hosts)
+        """Every engine runs, is registered and sees all others, and so does every tunnel."""
+        return all(
+            host.tunnel_whole and host.registered and host.sees == len(self.hosts) - 1 for host in self.hosts
+        )
 
 
 def summarize(facts: FleetFacts) -> State:
@@ -51,6 +57,7 @@ def summarize(facts: FleetFacts) -> State:
     advertise, _ = addresses(facts)
     unseen_by = unseen(facts.views)
     nodes = facts.store.nodes if facts.store else frozenset()
+    past = set(unrouted(facts))
     hosts = []
     networks: dict[str, list[str]] = {}
     for name in fleet.names:
@@ -66,6 +73,7 @@ def summarize(facts: FleetFacts) -> State:
                 node.ready if node else own_address is not None and own_address.node in nodes,
                 _count_ready(facts) - 1 if node and node.ready else in_view,
                 _describe_role(engine, node) if fleet.in_swarm else _describe_store_part(facts.hosts[name]),
+                *(_describe_tunnel(facts.hosts[name], past=name in past) if fleet.tunnel else ("", True)),
             )
         )
         for network in engine.networks if isinstance(engine, Engine) else ():
@@ -87,6 +95,17 @@ def summarize(facts: FleetFacts) -> State:
         tuple(islands(facts.views)),
         _describe_networks(networks, len(hosts)),
     )
+
+
+def _describe_tunnel(host: HostFacts, *, past: bool) -> tuple[str, bool]:
+    """In words, and whether all is well. ``past``: the host's overlay is not routed into it."""
+    tunnel = host.tunnel
+    if not is_up(host):
+        return "DOWN" if tunnel.settings else "MISSING", False
+    if past:
+        return "BYPASSED", False
+    relays = ", relays" if tunnel.settings and tunnel.settings.relays else ""
+    return f"{tunnel.answering} of {len(tunnel.entries)}{relays}", tunnel.answering == len(tunnel.entries)
 
 
 def _describe_networks(networks: Mapping[str, Sequence[str]], hosts: int) -> tuple[str, ...]:

@@ -19,10 +19,9 @@ from overweave.remote.facts.before import FOLDER as STATE_FOLDER
 from overweave.remote.facts.before import PATH as RECORD_PATH
 from overweave.remote.facts.store.service import UNIT as STORE
 from overweave.remote.facts.store.service import UNIT_FILE
-from overweave.remote.facts.tunnel import CLOSED, GUARD, PACKAGES, PEERS
+from overweave.remote.facts.tunnel import CLOSED, GUARD, PACKAGES, PEERS, PRIVATE_KEY, ROUTER
 from overweave.remote.facts.tunnel import FOLDER as TUNNEL_FOLDER
 from overweave.remote.facts.tunnel import UNIT as TUNNEL
-from overweave.remote.facts.tunnel import UNIT_FILE as TUNNEL_UNIT_FILE
 from overweave.remote.stores import consul
 
 from .steps import (
@@ -53,6 +52,7 @@ from .steps import (
     MendRows,
     MoveStore,
     PassGate,
+    ProvePairs,
     ProvideImage,
     PutKeys,
     RecordBefore,
@@ -74,12 +74,14 @@ from .steps import (
     RenewAuthority,
     RenewJoinTokens,
     RenewUnlockKey,
+    ReplaceTunnelKeys,
     ResizeIngress,
     RestartEngine,
     RestoreKeys,
     RestoreStore,
     RetireServer,
     RewireContainer,
+    RouteOverlay,
     RunContainer,
     RunService,
     StartContainer,
@@ -94,6 +96,7 @@ from .steps import (
     WriteFile,
     WriteSecret,
 )
+from .steps.tunnel import MeshStep
 
 NOTES = f"{STATE_FOLDER}/undo"
 UNIT = "/etc/systemd/system/overweave-take-back.service"
@@ -122,16 +125,12 @@ systemctl daemon-reload
 systemctl --quiet reset-failed {units} 2> /dev/null
 true
 """
-_NO_TUNNEL = f"""\
-systemctl --quiet disable --now {TUNNEL} 2> /dev/null
-[ ! -e {GUARD} ] || sh {GUARD} down
-rm -rf {TUNNEL_UNIT_FILE} {TUNNEL_FOLDER}
-rmdir $(dirname {TUNNEL_FOLDER}) 2> /dev/null
-systemctl daemon-reload
-systemctl --quiet reset-failed {TUNNEL} 2> /dev/null
-true
-"""
 _RELOAD_TUNNEL = f"! systemctl --quiet is-active {TUNNEL} || systemctl reload {TUNNEL}\n"
+_OLD_KEY = (
+    f'[ "$(cat {PRIVATE_KEY}{ASIDE} 2> /dev/null | wg pubkey 2> /dev/null)" != {{}} ] || '
+    f"mv {PRIVATE_KEY}{ASIDE} {PRIVATE_KEY}\n"
+)
+_NO_SPARE_KEYS = f"rm -f {PRIVATE_KEY}{ASIDE} {PRIVATE_KEY}.next\n"
 _NO_SERVICE = """\
 systemctl --quiet disable {unit} 2> /dev/null
 timeout 60 systemctl stop {unit} 2> /dev/null
@@ -214,10 +213,9 @@ def note_of(step: Step, *, swarm_is_new: bool = False) -> Note | None:
         case InstallUnit():
             return Note("file", _write_back(step.previous) + "true\n")
         case InstallPackages():
-            words = shlex.join(("remove", PACKAGES, step.manager))
-            return Note("last", f"sh -s {words} <<'END'\n{script('packages.sh')}END\n")
+            return Note("last", _run("packages.sh", "remove", PACKAGES, step.manager))
         case InstallTunnel(previous=previous) if not previous:
-            return Note("last", _NO_TUNNEL)
+            return Note("last", _run("tunnel-remove.sh", TUNNEL, TUNNEL_FOLDER))
         case ClosePorts(previous=()):
             return Note("last", f"[ ! -e {GUARD} ] || sh {GUARD} down\nrm -f {CLOSED}\n")
         case ClosePorts():
@@ -321,19 +319,31 @@ def note_of(step: Step, *, swarm_is_new: bool = False) -> Note | None:
         case UpgradeEngine():
             # Only the operator knows what undoes their own command.
             return None
-        case AwaitLeader() | CheckVersion() | JoinGossip() | PassGate():
+        case AwaitLeader() | CheckVersion() | JoinGossip() | PassGate() | ProvePairs():
             # They change nothing.
             return None
-        case ConnectTunnel():
-            # It changes several hosts: see `note_of_peers`.
+        case ConnectTunnel() | RouteOverlay() | ReplaceTunnelKeys():
+            # They change several hosts: see `notes_on`.
             return None
         case _:
             assert_never(step)
 
 
-def note_of_peers(previous: str) -> Note:
-    """How a host takes back what `ConnectTunnel` tells it. ``previous`` is the text that it has now."""
-    return Note("last", _write_back({PEERS: previous}) + _RELOAD_TUNNEL)
+def notes_on(host: str, step: MeshStep) -> tuple[Note, ...]:
+    """How one host takes back its part of a step that changes several."""
+    match step:
+        case ConnectTunnel():
+            # A new tunnel goes with all that it knows.
+            known = step.previous.get(host)
+            return (Note("last", _write_back({PEERS: known}) + _RELOAD_TUNNEL),) if known else ()
+        case RouteOverlay():
+            text = shlex.quote(step.previous[host].text())
+            return (Note("last", f"[ ! -e {ROUTER} ] || printf %s {text} | sh {ROUTER} set\n"),)
+        case ReplaceTunnelKeys():
+            back = _OLD_KEY.format(shlex.quote(step.keys[host])) + _write_back({PEERS: step.previous[host]})
+            return Note("last", back + _NO_SPARE_KEYS + _RELOAD_TUNNEL), Note("settle", _NO_SPARE_KEYS)
+        case _:
+            assert_never(step)
 
 
 def note_elsewhere(step: Step) -> tuple[str, Note] | None:
@@ -397,6 +407,10 @@ def take_back() -> Change:
 def forget() -> Change:
     """The command that deletes the notes, so that the changes stay."""
     return change_script(script("forget-undo.sh"), NOTES, UNIT, LINK)
+
+
+def _run(name: str, *words: str) -> str:
+    return f"sh -s {shlex.join(words)} <<'END'\n{script(name)}END\n"
 
 
 def _write_back(previous: Mapping[str, str]) -> str:

@@ -11,7 +11,8 @@ from overweave.core.command import Secret
 from overweave.core.model import Archive
 from overweave.remote.facts.before import Before
 from overweave.remote.facts.credentials import Credentials
-from overweave.remote.facts.tunnel import CONFIG, Settings
+from overweave.remote.facts.tunnel import CONFIG
+from overweave.remote.facts.tunnel_files import Settings
 from overweave.remote.gossip.events import Left
 from overweave.remote.steps import (
     AddMember,

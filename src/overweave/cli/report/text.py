@@ -193,6 +193,7 @@ def state(result: State) -> RenderableType:
         "registered",
         "sees",
         "swarm" if result.in_swarm else "store",
+        *(["tunnel"] if any(host.tunnel for host in result.hosts) else []),
     ):
         table.add_column(column)
     for host in result.hosts:
@@ -203,6 +204,7 @@ def state(result: State) -> RenderableType:
             _yes(host.registered),
             f"{host.sees} of {len(result.hosts) - 1}",
             host.store,
+            *([Text(host.tunnel, style="" if host.tunnel_whole else "bold red")] if host.tunnel else []),
         )
     parts: list[RenderableType] = [table]
     parts.append(Text(result.store if result.in_swarm else f"store: {result.store}"))

@@ -23,6 +23,8 @@ sub word   { [ 0x20, 0, 0, $_[0] ] }
 sub byte   { [ 0x30, 0, 0, $_[0] ] }
 sub one_of { my $left = 2 * @_ + 1; ((map { $left -= 2; ([ 0x15, 0, 1, $_ ], [ 5, 0, 0, $left ]) } @_), [ 6, 0, 0, 0 ]) }
 sub none_of { map { ([ 0x15, 0, 1, $_ ], [ 6, 0, 0, 0 ]) } @_ }
+# Only the first fragment of a packet has ports: the bytes of a later one may look like any.
+sub first_fragment { ([ 0x28, 0, 0, 6 ], [ 0x54, 0, 0, 0x1fff ], one_of(0)) }
 sub behind_ip { ([ 0xb1, 0, 0, 0 ], [ $_[0] == 4 ? 0x40 : 0x48, 0, 0, $_[1] ]) }   # 2 or 4 bytes at an offset
 
 # A packet in a VLAN, and one that goes through a bond or bridge, passes two interfaces: the first one counts.
@@ -31,7 +33,7 @@ my @leaves = (load(4), one_of($OUTGOING), load(0), one_of($IPV4), load(48), one_
 my @to_others = (word(16), one_of(map { unpack 'N', inet_aton($_) } @others));
 
 sub watch {
-    my @filter = (@leaves, @_, [ 6, 0, 0, 0x40000 ]);
+    my @filter = (@leaves, first_fragment(), @_, [ 6, 0, 0, 0x40000 ]);
     my $code = join '', map { pack 'S C C L', @$_ } @filter;
     # It gets packets only from the bind on: none comes unfiltered.
     my $s;

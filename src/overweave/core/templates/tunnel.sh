@@ -6,7 +6,7 @@
 set -e
 umask 077
 export PATH="$PATH:/usr/sbin:/sbin" LC_ALL=C WG_ENDPOINT_RESOLUTION_RETRIES=2
-name=overweave0
+name=overweave0 keeps=''
 cd "$(dirname "$0")"
 . ./interface.conf
 
@@ -20,6 +20,7 @@ load() { # [PATTERN of lines to leave out]
   sed "/^${1:-#}/d" peers.conf | wg addconf "$name" /dev/stdin ||
     sed "/^${1:-#}/d; /^Endpoint = .*[A-Za-z]/d" peers.conf | wg addconf "$name" /dev/stdin
 }
+route() { [ ! -e routes.conf ] || sh ./routes.sh up; }
 has_names() { grep -q '^Endpoint = .*[A-Za-z]' peers.conf; }
 now() { date +%s; }
 silent() { # [KEY]: the peers that this host has to call, or this one, if they have not answered for three minutes
@@ -66,19 +67,22 @@ up)
   elif command -v iptables > /dev/null; then
     pass_on -D
   fi
+  route
   # One at a time, whoever starts it.
+  if [ "$keeps" ]; then flock -n /run/overweave-routes.lock sh ./routes.sh watch & fi
   if has_names; then flock -n /run/overweave-tunnel.lock sh ./tunnel.sh watch & fi
   ;;
 down)
   if command -v iptables > /dev/null; then pass_on -D || true; fi
   ip link delete "$name" 2> /dev/null || true
-  sh ./guard.sh down
+  # The ports stay closed: an overlay that is encrypted must not open when its tunnel stops.
   ;;
 meet)
   cat > peers.conf.new
   sync peers.conf.new 2> /dev/null || true
   mv peers.conf.new peers.conf
   load PersistentKeepalive
+  route
   ;;
 call)
   load

@@ -134,14 +134,17 @@ def arriving(at: Switch, sender: str, vtep: str) -> Hop:
         seen = f"{side.host} does not have the address {vtep} that its engine advertises"
         fix = "deploy with the right `advertise` for it in the inventory"
         return Hop(Kind.UNDERLAY, space, "(none)", what, (), (Problem(seen, fix),))
-    problems = list(down(link, space))
-    # A vxlan device that is down has no socket; its own hop reports that.
-    if side.port not in side.listens and at.vxlan and at.vxlan.up:
-        fix = f"restart the engine of {side.host}, or make the network anew"
-        problems.append(Problem(f"no socket takes UDP {side.port}", fix))
+    problems = [*down(link, space), *no_socket(at)]
     problems += dropped(side, sender, vtep, side.port, link.name, outgoing=False) if sender else ()
     shows = [*link.addresses[:2], f"UDP {side.port} {'open' if side.port in side.listens else 'closed'}"]
     return link_hop(Kind.UNDERLAY, space, link, what, [*shows, f"MTU {link.mtu}"], problems, VXLAN_OVERHEAD)
+
+
+def no_socket(at: Switch) -> Iterator[Problem]:
+    # A vxlan device that is down has no socket; its own hop reports that.
+    if at.side.port not in at.side.listens and at.vxlan and at.vxlan.up:
+        fix = f"restart the engine of {at.side.host}, or make the network anew"
+        yield Problem(f"no socket takes UDP {at.side.port}", fix)
 
 
 def dropped(

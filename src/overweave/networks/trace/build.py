@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from . import between_hosts
+from . import between_hosts, through_tunnel
 from . import on_host as local
 from .capture import Capture, Place, Sight
 from .echo import SMALL, Echo
-from .ends import OWN, End, enter, switch
+from .ends import OWN, End, Switch, enter, switch
 from .model import Hop, Kind, Network, Problem, Sighting, Space, Trace, Way
 
 HOW_LOST = {
@@ -17,6 +17,7 @@ HOW_LOST = {
     Kind.VETH: "the pair is cut: restart the container",
     Kind.VXLAN: "see the bridge's own filter: `ebtables -L`, and `bridge link` in the namespace",
     Kind.UNDERLAY: "see the firewall of {host}: `iptables-save | grep DROP`, and `nft list ruleset`",
+    Kind.TUNNEL: "see `wg show` and the firewall of {host}; between the hosts, its UDP port must be open",
 }
 """Where to look if packets are lost right before a hop, by its kind."""
 BETWEEN_HOSTS = (
@@ -52,8 +53,7 @@ def way(source: End, target: End, network: Network, *, known: Mapping[str, str])
             between_hosts.vxlan(near, far, network, first=True),
             between_hosts.neighbour(near, target),
             between_hosts.forwarding(near, target, vtep, known),
-            between_hosts.leaving(source.side, target.side, vtep),
-            between_hosts.arriving(far, _sender(source, vtep), vtep),
+            *_underlay(near, far),
             between_hosts.vxlan(far, near, network, first=False),
             local.bridge(far, network),
         ]
@@ -65,9 +65,13 @@ def way(source: End, target: End, network: Network, *, known: Mapping[str, str])
     return Way(source.label, target.label, target.endpoint.address, tuple(narrow(hops)))
 
 
-def _sender(source: End, vtep: str) -> str:
-    way = source.side.routes.get(vtep)
-    return way.source if way and way.source else source.side.vtep
+def _underlay(near: Switch, far: Switch) -> list[Hop]:
+    if near.side.tunnel.settings or far.side.tunnel.settings:
+        return through_tunnel.hops(near, far)
+    vtep = far.side.vtep
+    way = near.side.routes.get(vtep)
+    sender = way.source if way and way.source else near.side.vtep
+    return [between_hosts.leaving(near.side, far.side, vtep), between_hosts.arriving(far, sender, vtep)]
 
 
 def narrow(hops: Iterable[Hop]) -> Iterable[Hop]:
@@ -215,7 +219,7 @@ def _lost(way_hops: tuple[Hop, ...], at: int, before: int | None, port: int, wha
     seen = f"the {what} was seen at {last.name} ({last.space.host}) but did not arrive here"
     if hop.kind is Kind.UNDERLAY and last.kind is Kind.UNDERLAY:
         fix = BETWEEN_HOSTS
-    elif hop.kind is Kind.VXLAN and last.kind is Kind.UNDERLAY:
+    elif hop.kind is Kind.VXLAN and last.kind in (Kind.UNDERLAY, Kind.TUNNEL):
         fix = BEHIND_CARD
     else:
         fix = HOW_LOST[hop.kind]

@@ -7,17 +7,19 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from overweave.core.command import Query, query, query_script
+from overweave.core.command import query, query_script
 from overweave.core.model import VXLAN_PORT
 from overweave.core.printable import one_line
 from overweave.core.protocols import Reader
-from overweave.remote.facts import containers, firewall, namespaces
+from overweave.remote.facts import containers, firewall, namespaces, tunnel
 from overweave.remote.facts.containers import ContainerFact
 from overweave.remote.facts.engine import parse_daemon_json
 from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.namespaces import HOST, Namespace
-from overweave.remote.facts.parsing import ipv4
+from overweave.remote.facts.parsing import ipv4, reading_answer
+from overweave.remote.facts.question import Question, ask_all
 from overweave.remote.facts.swarm import certificate
+from overweave.remote.facts.tunnel import TunnelFacts
 
 
 @dataclass(frozen=True)
@@ -35,7 +37,7 @@ class RouteTo:
 class Side:
     """One of the hosts on the way. ``overlay`` is the network's namespace, None without one. ``vtep`` is the
     address that the engine advertises, else the one that ssh uses. ``routes`` are by address; ``listens`` are
-    UDP ports with an open socket."""
+    UDP ports with an open socket. ``below`` are the routes of the ``tunnel``'s own packets."""
 
     host: str
     own: Namespace | None
@@ -45,6 +47,8 @@ class Side:
     routes: Mapping[str, RouteTo] = field(default_factory=dict)
     listens: frozenset[int] = frozenset()
     firewall: Firewall = field(default_factory=lambda: Firewall(None, ()))
+    tunnel: TunnelFacts = field(default_factory=TunnelFacts)
+    below: Mapping[str, RouteTo] = field(default_factory=dict)
 
     @property
     def addresses(self) -> frozenset[str]:
@@ -109,17 +113,32 @@ def parse_advertised(value: str, own: Namespace | None) -> str:
 
 
 def look_under(reader: Reader, side: Side, others: Sequence[str]) -> Side:
-    """Add what is under the overlay: routes to ``others`` (IPv4 addresses of peers), open UDP ports, and the
-    firewall. One round trip. Raises `ConnectionProblem`."""
+    """Add what is under the overlay: routes to ``others`` (IPv4 addresses of peers), open UDP ports, the
+    firewall and the tunnel. One round trip, and one more with a tunnel. Raises `ConnectionProblem`."""
     addresses = [address for other in dict.fromkeys(others) if (address := ipv4(other))]
-    queries: list[Query] = [query("ip", "-json", "route", "get", address) for address in addresses]
-    answers = reader.ask(*queries, _SOCKETS, *firewall.QUERIES)
-    routes = dict(zip(addresses, (route(a.stdout, a.stderr) for a in answers), strict=False))
-    return replace(
-        side,
-        routes=routes,
-        listens=ports(answers[len(queries)].stdout),
-        firewall=firewall.parse_firewall(answers[len(queries) + 1 :]),
+    routes, rules = _routes(addresses), Question(firewall.QUERIES, firewall.parse_firewall)
+    sockets = Question((_SOCKETS,), lambda results: ports(results[0].stdout))
+    answers = ask_all(reader, routes, sockets, rules, tunnel.QUESTION)
+    with reading_answer("the host's answer about its tunnel can't be read", "`wg show`"):
+        wireguard = answers[tunnel.QUESTION]
+    side = replace(
+        side, routes=answers[routes], listens=answers[sockets], firewall=answers[rules], tunnel=wireguard
+    )
+    if not wireguard.settings or not addresses:
+        return side
+    # Rules lead VXLAN into the tunnel, and the tunnel's own packets to the same address past it.
+    inner = _routes(
+        addresses, *(("ipproto", "17", "dport", str(side.port)) if wireguard.routes.ports else ())
+    )
+    outer = _routes([peer.at for address in addresses if (peer := wireguard.peer_for(address)) and peer.at])
+    answers = ask_all(reader, inner, outer)
+    return replace(side, routes=answers[inner], below=answers[outer])
+
+
+def _routes(addresses: Sequence[str], *packet: str) -> Question[dict[str, RouteTo]]:
+    return Question(
+        tuple(query("ip", "-json", "route", "get", address, *packet) for address in addresses),
+        lambda results: {to: route(r.stdout, r.stderr) for to, r in zip(addresses, results, strict=True)},
     )
 
 

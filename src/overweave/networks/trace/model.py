@@ -19,6 +19,7 @@ class Kind(StrEnum):
     VXLAN = "vxlan"
     NEIGHBOUR = "neighbour row"
     FORWARDING = "forwarding row"
+    TUNNEL = "tunnel"
     UNDERLAY = "underlay"
 
 

@@ -19,6 +19,7 @@ from . import (
     standing,
     stopped,
     swarm,
+    tunnel,
     unplugged,
 )
 from .fault import Fault
@@ -82,6 +83,8 @@ OF_A_STORE = frozenset(
     }
 )
 """A swarm has no use for these checks: it keeps such records itself, and shows them to nobody."""
+OF_A_TUNNEL: tuple[Check, ...] = (tunnel.interfaces, tunnel.routes, tunnel.peers)
+"""These come first: what they find causes most other faults."""
 OF_A_SWARM: tuple[Check, ...] = (
     swarm.locked,
     swarm.managers,
@@ -98,5 +101,5 @@ def faults(live: Live) -> list[Fault]:
     """All faults, the most severe first, then in the order of the checks."""
     places = find(live)
     checks = (*OF_A_SWARM, *(c for c in CHECKS if c not in OF_A_STORE)) if live.fleet.in_swarm else CHECKS
-    all_faults = [fault for check in checks for fault in check(live, places)]
+    all_faults = [fault for check in (*OF_A_TUNNEL, *checks) for fault in check(live, places)]
     return sorted(all_faults, key=lambda fault: list(Severity).index(fault.finding.severity))

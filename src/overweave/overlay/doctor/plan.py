@@ -13,6 +13,7 @@ from overweave.remote.steps import (
     AwaitLeader,
     DisconnectEndpoint,
     HoldAddresses,
+    InstallTunnel,
     JoinGossip,
     MendRows,
     PassGate,
@@ -59,6 +60,9 @@ def plan_repair(
         if not (isinstance(step, DisconnectEndpoint) and step.asks and step.gone not in gone)
         and _interrupted_by(step) not in stopped
     ]
+    if tunnels := _of_kind(steps, InstallTunnel, lambda s: s.host):
+        # Without its tunnel, all else on a host looks broken, and may be sound.
+        return make_plan(Stage("tunnels", tunnels))
     gossip = _of_kind(steps, JoinGossip, lambda s: "all")
     holds = _of_kind(steps, HoldAddresses, lambda s: s.key)
     rows = _of_kind(steps, MendRows, lambda s: s)

@@ -14,6 +14,8 @@ from overweave.overlay.preflight import (
     resources,
     swarm,
     swarm_nodes,
+    tunnel,
+    tunnel_move,
 )
 from overweave.overlay.preflight.checks import Check
 from overweave.remote.facts.live import Live
@@ -32,6 +34,8 @@ OF_ALL: tuple[Check, ...] = (
     firewall.flavours,
     firewall.engine_chains,
     exposed.ports,
+    tunnel.clones,
+    tunnel_move.split_packets,
     resources.disks,
     resources.clocks,
 )

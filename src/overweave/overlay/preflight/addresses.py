@@ -67,6 +67,9 @@ def ways(facts: FleetFacts) -> list[Finding]:
     if facts.survey:
         # No route leads into a tunnel that is still to be made, and none has to lead to hosts behind routers.
         return []
+    if facts.fleet.tunnel and facts.fleet.tunnel.keeping:
+        # The main table does not tell where these packets go.
+        return []
     chosen = {name: advertise for name, advertise in addresses(facts)[0].items() if advertise.address != NAT}
     findings = []
     for name, advertise in chosen.items():

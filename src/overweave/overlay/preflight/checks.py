@@ -31,6 +31,7 @@ from . import (
     systemd,
     taken_ports,
     tunnel,
+    tunnel_move,
 )
 
 Check = Callable[[FleetFacts], list[Finding]]
@@ -44,9 +45,11 @@ CHECKS: tuple[Check, ...] = (
     tunnel.port,
     tunnel.endpoints,
     tunnel.ways,
+    tunnel_move.whole_fleet,
+    tunnel_move.hosts,
+    tunnel_move.split_packets,
     engine.store_support,
     docker_config.configurations,
-    tunnel.in_store_outside,
     addresses.subnets,
     covered.gateway_bridges,
     covered.pools,
@@ -97,7 +100,6 @@ OF_A_STORE = frozenset(
     {
         engine.store_support,
         docker_config.configurations,
-        tunnel.in_store_outside,
         store.kinds,
         store.elsewhere,
         store.ways_to_ports,
@@ -115,7 +117,6 @@ OF_A_SWARM: tuple[Check, ...] = (
     swarm.engine_support,
     swarm.new_settings,
     swarm.membership,
-    tunnel.in_swarm_outside,
     swarm.network_name,
     encryption.engines,
     swarm_nodes.known_by,

@@ -14,6 +14,7 @@ from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.tunnel import INTERFACE
 from overweave.remote.firewall.judge import Dropped, drops
 from overweave.remote.firewall.remedy import remedy, ruler
 from overweave.remote.firewall.rules import Act, Packet, Tool
@@ -136,7 +137,7 @@ def _needed(
 ) -> Iterator[Packet]:
     """The first packet of each connection between a host and the others."""
     own = IPv4Address(advertise[name].address)
-    interface = advertise[name].interface
+    interface = INTERFACE if fleet.tunnel else advertise[name].interface
     for other in fleet.names:
         if other == name or other not in advertise:
             continue

@@ -1,4 +1,4 @@
-"""Can there be an encrypted tunnel between the hosts, and can the overlay be in it?"""
+"""Can there be an encrypted tunnel between the hosts?"""
 
 from __future__ import annotations
 
@@ -6,60 +6,15 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from overweave.core.findings import Finding, error, warning
-from overweave.overlay.addresses import addresses, underlay_addresses
-from overweave.overlay.cluster_store.host import uses_store
+from overweave.overlay.addresses import underlay_addresses
 from overweave.overlay.reachable import known
 from overweave.overlay.tunnel.connections import Pair, connections
 from overweave.overlay.tunnel.phases import missing_packages
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.survey import Survey
-from overweave.remote.facts.tunnel import FOLDER, INTERFACE, MANAGERS, UNIT, UNIT_FILE
+from overweave.remote.facts.tunnel import FOLDER, MANAGERS, UNIT, UNIT_FILE
 
 from .directions import arrows
-from .swarm_nodes import how_to_leave
-
-
-def in_swarm_outside(facts: FleetFacts) -> list[Finding]:
-    """Hosts whose swarm knows them by an address outside of the tunnel."""
-    if facts.fleet.tunnel is None:
-        return []
-    return [
-        error(
-            "tunnel.swarm",
-            "it is in a swarm outside of the tunnel",
-            matters="a node keeps the address with which it joined",
-            fix=_beginning_anew(facts.hosts[name]),
-            host=name,
-        )
-        for name, advertise in addresses(facts)[0].items()
-        if advertise.interface != INTERFACE
-    ]
-
-
-def _beginning_anew(host: HostFacts) -> str:
-    if host.before and not host.before.swarm:
-        return "run `fab destroy-overlay`, then `fab deploy-overlay --encrypt`; or leave the tunnel out"
-    return f"leave the tunnel out; or, {how_to_leave(host)}"
-
-
-def in_store_outside(facts: FleetFacts) -> list[Finding]:
-    """Hosts whose engines use a cluster store outside of the tunnel. Its servers know each other by their
-    addresses, and several that change them one after the other lose their quorum (measured)."""
-    if facts.fleet.tunnel is None:
-        return []
-    return [
-        error(
-            "tunnel.store",
-            "its overlay runs outside of the tunnel, and can't move there yet",
-            fix="run `fab destroy-overlay`, then `fab deploy-overlay --encrypt`; or leave the tunnel out",
-            host=name,
-        )
-        for name in facts.fleet.names
-        if uses_store(host := facts.hosts[name])
-        and (own := host.interfaces.holding(host.advertised))
-        and own.name != INTERFACE
-    ]
 
 
 def tools(facts: FleetFacts) -> list[Finding]:

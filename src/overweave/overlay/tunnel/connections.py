@@ -8,13 +8,19 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from ipaddress import IPv4Address
 
+from overweave.core.errors import Refused
 from overweave.core.model import Fleet
+from overweave.core.printable import one_line
+from overweave.overlay.addresses import addresses as advertise_addresses
 from overweave.overlay.addresses import underlay_addresses
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.parsing import ipv4
-from overweave.remote.facts.tunnel import Entry
+from overweave.remote.facts.survey import Survey
+from overweave.remote.facts.tunnel_files import Entry
+from overweave.remote.steps import some
 
-from .interface import tunnel_interfaces
+from .interface import is_up, tunnel_interfaces
 
 Pair = tuple[str, str]
 
@@ -27,6 +33,11 @@ class Connections:
     entries: Mapping[str, tuple[Entry, ...]]
     relayed: Mapping[Pair, str] = field(default_factory=dict)
     cut_off: tuple[Pair, ...] = ()
+
+    @property
+    def detours(self) -> tuple[str, ...]:
+        """``relayed`` in words."""
+        return tuple(f"{a} and {b} go through {relay}" for (a, b), relay in self.relayed.items())
 
     @cached_property
     def relays(self) -> frozenset[str]:
@@ -45,28 +56,49 @@ def connections(facts: FleetFacts) -> Connections:
     apart = [pair for pair in pairs if pair not in reached and pair[::-1] not in reached]
     relayed = _choose_relays(names, apart)
     addresses = {name: str(own.ip) for name, own in tunnel_interfaces(facts.fleet, facts.hosts).items()}
+    advertised = addresses | _advertised(facts)
     through: dict[Pair, list[str]] = {}
     for (a, b), relay in relayed.items():
-        through.setdefault((a, relay), []).append(addresses[b])
-        through.setdefault((b, relay), []).append(addresses[a])
+        through.setdefault((a, relay), []).append(b)
+        through.setdefault((b, relay), []).append(a)
+    place = {name: at for at, name in enumerate(names)}
+
+    def entry(a: str, b: str) -> Entry:
+        behind = (b, *through.get((a, b), ()))
+        allowed, kept = (tuple(known[name] for name in behind) for known in (addresses, advertised))
+        return Entry(
+            b,
+            reached.get((a, b), ""),
+            allowed,
+            begins=(a, b) in reached and ((b, a) not in reached or place[a] < place[b]),
+            key=facts.hosts[b].tunnel.key,
+            kept=kept if kept != allowed else (),
+        )
+
     entries = {
         a: (
-            *(
-                Entry(
-                    b,
-                    reached.get((a, b), ""),
-                    (addresses[b], *through.get((a, b), ())),
-                    begins=(a, b) in reached and ((b, a) not in reached or names.index(a) < names.index(b)),
-                    key=facts.hosts[b].tunnel.key,
-                )
-                for b in names
-                if b != a and (a, b) not in apart and (b, a) not in apart
-            ),
+            *(entry(a, b) for b in names if b != a and ((a, b) in reached or (b, a) in reached)),
             *_strangers(facts, a, addresses),
         )
         for a in names
     }
     return Connections(entries, relayed, tuple(pair for pair in apart if pair not in relayed))
+
+
+def _advertised(facts: FleetFacts) -> dict[str, str]:
+    return {name: advertise.address for name, advertise in advertise_addresses(facts)[0].items()}
+
+
+def as_reached_before(facts: FleetFacts) -> FleetFacts:
+    """The facts with a survey that repeats what the hosts have noted of each other."""
+    names = {str(own.ip): name for name, own in tunnel_interfaces(facts.fleet, facts.hosts).items()}
+    reached = {
+        (name, names[entry.allowed[0]]): entry.endpoint
+        for name in facts.fleet.names
+        for entry in facts.hosts[name].tunnel.entries
+        if entry.endpoint and entry.allowed[0] in names
+    }
+    return replace(facts, survey=Survey(reached))
 
 
 def connected(facts: FleetFacts) -> dict[str, tuple[Entry, ...]] | None:
@@ -76,15 +108,15 @@ def connected(facts: FleetFacts) -> dict[str, tuple[Entry, ...]] | None:
     if len(names) < len(fleet.names):
         return None
     addresses = {name: str(own.ip) for name, own in tunnel_interfaces(fleet, facts.hosts).items()}
+    advertised = addresses | _advertised(facts)
     entries = {}
     for name in fleet.names:
         tunnel = facts.hosts[name].tunnel
-        running = {peer.key for peer in tunnel.running.peers} if tunnel.running else set()
-        if running != {entry.key for entry in tunnel.entries}:
+        if not tunnel.follows_entries or not is_up(facts.hosts[name]):
             return None
-        ways = {address: entry for entry in tunnel.entries for address in entry.allowed}
+        ways = {both: e for e in tunnel.entries for both in zip(e.allowed, e.advertised, strict=False)}
         for other, address in addresses.items():
-            entry = ways.get(address)
+            entry = ways.get((address, advertised[other]))
             if other != name and not (entry and _is_valid(facts, entry, names.get(entry.key, ""))):
                 return None
         entries[name] = tuple(replace(e, host=names.get(e.key, e.host)) for e in tunnel.entries)
@@ -109,11 +141,11 @@ def _is_valid(facts: FleetFacts, entry: Entry, peer: str) -> bool:
 
 
 def lost_address(facts: FleetFacts, names: Collection[str]) -> str:
-    """The address in the tunnel of a host that does not answer, as the others know it by one of these names
-    or addresses; "" if none does."""
+    """The address in the overlay of a host that does not answer, as the others know it by one of these
+    names or addresses; "" if none does."""
     alive = {host.tunnel.key for host in facts.hosts.values()}
     lost = (e for host in facts.hosts.values() for e in host.tunnel.entries if e.key not in alive)
-    known = ((e.allowed[0], e.host, e.endpoint.rpartition(":")[0]) for e in lost)
+    known = ((e.advertised[0], e.allowed[0], e.host, e.endpoint.rpartition(":")[0]) for e in lost)
     return next((address for address, *more in known if {address, *more} & set(names)), "")
 
 
@@ -148,6 +180,38 @@ def _choose_relays(names: tuple[str, ...], apart: list[Pair]) -> dict[Pair, str]
 def _strangers(facts: FleetFacts, name: str, addresses: Mapping[str, str]) -> Iterator[Entry]:
     """The entries of hosts that this run was not asked about."""
     keys = {host.tunnel.key for host in facts.hosts.values()}
+    named = set(addresses.values())
     for entry in facts.hosts[name].tunnel.entries:
-        if entry.key not in keys and not set(entry.allowed) & set(addresses.values()):
+        if entry.key not in keys and named.isdisjoint(entry.allowed):
             yield entry
+
+
+def refuse_part(facts: FleetFacts) -> None:
+    """Raises `Refused` if the tunnel has hosts that were not named."""
+    addresses = {name: str(own.ip) for name, own in tunnel_interfaces(facts.fleet, facts.hosts).items()}
+    others = {one_line(e.host, 60) for name in facts.fleet.names for e in _strangers(facts, name, addresses)}
+    if others:
+        raise Refused(
+            f"the tunnel has more hosts than were named, which would be cut off: {some(sorted(others))}",
+            hint="name all of them; `fab remove-host NAME --dead` removes one that is gone",
+        )
+
+
+def has_moved(host: HostFacts, noted: str, seen: str) -> bool:
+    """A host may answer from another one of its addresses, and a name is looked up again."""
+    old = ipv4(noted.rpartition(":")[0])
+    return bool(old) and old != seen.rpartition(":")[0] and not host.interfaces.holding(old)
+
+
+def is_stale(facts: FleetFacts) -> bool:
+    """Whether a host of the fleet is silent for another one, or no longer where that has noted it."""
+    hosts = {host.tunnel.key: host for name in facts.fleet.names if (host := facts.hosts[name]).tunnel.key}
+    for host in hosts.values():
+        noted = {entry.key: entry.endpoint for entry in host.tunnel.entries}
+        for peer in host.tunnel.running.peers if host.tunnel.running else ():
+            if peer.key in hosts and (
+                not host.tunnel.answers(peer)
+                or has_moved(hosts[peer.key], noted.get(peer.key, ""), peer.endpoint)
+            ):
+                return True
+    return False

@@ -15,7 +15,8 @@ from overweave.overlay.phases import make_plan_of
 from overweave.overlay.preflight.needed_ports import needs, of_vxlan
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.tunnel import CONFIG, GUARD, SCRIPT, UNIT_FILE, Settings, Tools
+from overweave.remote.facts.tunnel import CONFIG, GUARD, INTERFACE, ROUTER, SCRIPT, UNIT_FILE, Tools
+from overweave.remote.facts.tunnel_files import Settings
 from overweave.remote.steps import (
     ClosePorts,
     ConnectTunnel,
@@ -28,11 +29,11 @@ from overweave.remote.steps import (
     RestartEngine,
     Stage,
     Step,
-    some,
+    make_plan,
 )
 
-from .connections import Connections, connections
-from .interface import tunnel_interfaces
+from .connections import Connections, as_reached_before, connections
+from .interface import is_up, tunnel_interfaces
 
 WHY = "the whole overlay goes through it"
 MADE = "the deployment created it"
@@ -59,7 +60,7 @@ class Deployment:
         return tunnel_interfaces(self.facts.fleet, self.facts.hosts)
 
     @cached_property
-    def _advertise(self) -> Mapping[str, Advertise]:
+    def advertise(self) -> Mapping[str, Advertise]:
         return addresses(self.facts)[0]
 
     def files(self, name: str) -> dict[str, str]:
@@ -69,12 +70,14 @@ class Deployment:
         settings = Settings(
             tunnel.port,
             self._interfaces[name],
-            self._advertise[name].mtu,
+            self.advertise[name].mtu,
             name in self.connections.relays,
+            self.advertise[name].address if name in tunnel.keeping else "",
         )
         return {
             SCRIPT: script("tunnel.sh"),
             GUARD: script("tunnel-guard.sh"),
+            ROUTER: script("tunnel-routes.sh"),
             CONFIG: settings.text(),
             UNIT_FILE: render("tunnel.service.j2", script=SCRIPT),
         }
@@ -105,15 +108,18 @@ def install_tunnels(deployment: Deployment) -> Stage:
     """Install the unit that starts the tunnel before the engine, and let each host make its key."""
     steps = []
     for name in deployment.facts.fleet.names:
-        tunnel, files = deployment.facts.hosts[name].tunnel, deployment.files(name)
+        host = deployment.facts.hosts[name]
+        tunnel, files = host.tunnel, deployment.files(name)
         if not tunnel.files:
             why = WHY
         elif tunnel.files != files:
             why = "it differs from what is wanted"
         elif not tunnel.enabled:
             why = "it is disabled"
-        elif not tunnel.active or not tunnel.running:
+        elif not is_up(host):
             why = "it is down"
+        elif (link := host.interfaces.named(INTERFACE)) and link.mtu != deployment.advertise[name].mtu:
+            why = f"its MTU is {link.mtu}"
         else:
             continue
         steps.append(InstallTunnel(name, why, files, tunnel.files))
@@ -124,15 +130,18 @@ def connect_tunnels(deployment: Deployment) -> Stage:
     """Let the hosts exchange their public keys, and greet each other."""
     facts, wanted = deployment.facts, deployment.connections
     hosts = {name: facts.hosts[name].tunnel for name in facts.fleet.names}
-    if all(
-        tunnel.running and set(tunnel.entries) == set(wanted.entries[name]) for name, tunnel in hosts.items()
-    ):
+    if all(t.follows_entries and set(t.entries) == set(wanted.entries[name]) for name, t in hosts.items()):
         return Stage("connections", ())
     new = [name for name, tunnel in hosts.items() if not tunnel.entries]
     why = "they don't know each other yet" if new else "some of them don't reach each other"
-    relayed = tuple(f"{a} and {b} go through {relay}" for (a, b), relay in wanted.relayed.items())
     previous = {name: tunnel.peers for name, tunnel in hosts.items()}
-    return Stage("connections", (ConnectTunnel("", why, wanted.entries, previous, relayed),))
+    return Stage("connections", (ConnectTunnel("", why, wanted.entries, previous, wanted.detours),))
+
+
+def overlay_ports(facts: FleetFacts) -> tuple[str, ...]:
+    """All ports of the overlay, as in ``udp/4789``."""
+    ports = (of_vxlan(facts), *sorted({need.port for need in needs(facts.fleet)}))
+    return tuple(f"{port.protocol}/{port.number}" for port in ports)
 
 
 def close_ports(facts: FleetFacts) -> Plan:
@@ -140,8 +149,7 @@ def close_ports(facts: FleetFacts) -> Plan:
     moves into the tunnel needs them until then."""
     if not facts.fleet.tunnel:
         return Plan()
-    ports = (of_vxlan(facts), *sorted({need.port for need in needs(facts.fleet)}))
-    wanted = tuple(f"{port.protocol}/{port.number}" for port in ports)
+    wanted = overlay_ports(facts)
     steps = tuple(
         ClosePorts(name, "nobody else may send into the overlay", wanted, closed)
         for name in facts.fleet.names
@@ -152,7 +160,9 @@ def close_ports(facts: FleetFacts) -> Plan:
 
 def remove_unused(facts: FleetFacts, teardown: Plan) -> Plan:
     """The plan that removes the tunnel from all hosts behind a teardown; empty if an engine stays in a swarm
-    or a cluster store that is in there."""
+    or a cluster store that knows it by its address in there."""
+    if facts.fleet.tunnel and facts.fleet.tunnel.keeping.issuperset(facts.fleet.names):
+        return remove(facts, facts.fleet.names)
     leaving = {step.host for step in teardown.steps if isinstance(step, LeaveSwarm | RestartEngine)}
     staying = (facts.hosts[name] for name in facts.fleet.names if name not in leaving)
     if any(
@@ -163,32 +173,32 @@ def remove_unused(facts: FleetFacts, teardown: Plan) -> Plan:
 
 
 def forget(facts: FleetFacts, address: str) -> Plan:
-    """The plan that lets all hosts forget the one that has, or had, this address in the tunnel. Raises
-    `Refused` if others reach each other only through it."""
+    """The plan that lets all hosts forget the one that has, or had, this address in the overlay. Another host
+    passes on what it did. Raises `Refused` if there is none that could."""
     known = {name: facts.hosts[name].tunnel for name in facts.fleet.names}
-    entries = {}
-    for name, tunnel in known.items():
-        gone = next((entry for entry in tunnel.entries if entry.allowed[0] == address), None)
-        if gone and len(gone.allowed) > 1:
-            raise Refused(
-                f"{name} reaches {some(gone.allowed[1:])} only through {gone.host}",
-                hint="let a router forward a port to one of them, and name it in the inventory: "
-                "`endpoint: HOST:PORT`; then run `fab deploy-overlay`",
-            )
-        if gone:
-            entries[name] = tuple(entry for entry in tunnel.entries if entry != gone)
-    if not entries:
+    gone = {entry for tunnel in known.values() for entry in tunnel.entries if entry.advertised[0] == address}
+    if not gone:
         return Plan()
-    previous = {name: known[name].peers for name in entries}
-    return Plan((Stage("connections", (ConnectTunnel("", "a host leaves", entries, previous),)),))
+    deployment = Deployment(as_reached_before(facts))
+    wanted = deployment.connections
+    for a, b in wanted.cut_off[:1]:
+        raise Refused(
+            f"{a} reaches {b} only through {next(iter(gone)).host}",
+            hint="add a host that both reach; or let a router forward a port to one of them, name it in the "
+            "inventory as `endpoint: HOST:PORT`, and run `fab deploy-overlay`",
+        )
+    entries = {name: tuple(e for e in wanted.entries[name] if e not in gone) for name in known}
+    previous = {name: tunnel.peers for name, tunnel in known.items()}
+    connect = ConnectTunnel("", "a host leaves", entries, previous, wanted.detours)
+    return make_plan(install_tunnels(deployment), Stage("connections", (connect,)))
 
 
 def leave(facts: FleetFacts, name: str, address: str) -> Plan:
-    """The plan that removes the tunnel of a host that leaves, behind everything else, and lets the others
-    forget the host. Raises like `forget`."""
+    """The plan that lets the others forget a host that leaves, and then removes its tunnel. It comes behind
+    everything else. Raises like `forget`."""
     others = tuple(host for host in facts.fleet.hosts if host.name != name)
     forgotten = forget(facts.with_fleet(replace(facts.fleet, hosts=others)), address)
-    return Plan(remove(facts, (name,)).stages + forgotten.stages)
+    return Plan(forgotten.stages + remove(facts, (name,)).stages)
 
 
 def remove(facts: FleetFacts, names: Collection[str]) -> Plan:

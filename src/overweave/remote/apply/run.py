@@ -12,23 +12,24 @@ from overweave.remote.audit import FAILED, OK, ROLLED_BACK
 from overweave.remote.journal import Cause, behind, causes
 from overweave.remote.recent_logs import SINCE_THE_CHANGE
 from overweave.remote.steps import (
-    ConnectTunnel,
     InitSwarm,
     JoinGossip,
     PassGate,
     Plan,
+    ProvePairs,
     RemoveFile,
     RestartEngine,
     Stage,
     Step,
     UpgradeEngine,
 )
+from overweave.remote.steps.tunnel import MeshStep
 
 from .gossip import join_gossip
 from .health_gate import pass_gate
+from .mesh import change_mesh
 from .perform import perform
 from .ran import not_started, running, start_again
-from .tunnel import connect_tunnel
 from .world import Done, World
 
 
@@ -120,12 +121,14 @@ def _do(step: Step, world: World, done: Done, *, guarded: bool) -> None:
         done.islands = done.islands or islands
         settled = [host for host in step.hosts if host not in step.later]
         _settle([host for host in settled if host in done.unsettled], world, done)
-    elif isinstance(step, ConnectTunnel):
-        for host in step.entries:
+    elif isinstance(step, ProvePairs):
+        world.prove(step.hosts)
+    elif isinstance(step, MeshStep):
+        for host in step.hosts:
             world.lock(host)
         if guarded:
-            _note_peers(step, world, done)
-        connect_tunnel(step, world)
+            _note_on_all(step, world, done)
+        change_mesh(step, world)
     else:
         world.lock(step.host)
         noted: Step = step
@@ -174,14 +177,15 @@ def _note(step: Step, world: World, done: Done) -> None:
         writer.do(put_aside)
 
 
-def _note_peers(step: ConnectTunnel, world: World, done: Done) -> None:
-    """As `_note`, on every host that knows others already. New tunnels go with all that they know."""
+def _note_on_all(step: MeshStep, world: World, done: Done) -> None:
+    """As `_note`, on every host that the step changes."""
 
     def note(host: str) -> None:
-        done.unsettled.add(host)
-        world.writers[host].do(undo.write_down(undo.note_of_peers(step.previous[host])))
+        for one in undo.notes_on(host, step):
+            done.unsettled.add(host)
+            world.writers[host].do(undo.write_down(one))
 
-    each([host for host in step.entries if step.previous.get(host)], note, cancel=world.cancel).all()
+    each(step.hosts, note, cancel=world.cancel).all()
 
 
 def _settle(hosts: list[str], world: World, done: Done) -> None:

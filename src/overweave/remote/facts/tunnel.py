@@ -6,14 +6,16 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from ipaddress import IPv4Interface, IPv4Network
+from ipaddress import IPv4Address, IPv4Network
 
 from overweave.core.command import Result, query_script
+from overweave.core.printable import one_line
 
 from .before import FOLDER as STATE_FOLDER
 from .boot_unit import file_queries, files_there
-from .parsing import number, properties
+from .parsing import ipv4, number, properties
 from .question import Question
+from .tunnel_files import Entry, Routes, Settings, parse_entries, parse_routes, parse_settings
 
 INTERFACE = "overweave0"
 UNIT = "overweave-tunnel.service"
@@ -24,13 +26,17 @@ CONFIG = f"{FOLDER}/interface.conf"
 PEERS = f"{FOLDER}/peers.conf"
 SCRIPT = f"{FOLDER}/tunnel.sh"
 GUARD = f"{FOLDER}/guard.sh"
+ROUTER = f"{FOLDER}/routes.sh"
+ROUTES = f"{FOLDER}/routes.conf"
 CLOSED = f"{FOLDER}/closed"
 """Has the ports that only the tunnel lets in, as in ``udp/4789``, once the overlay is in the tunnel."""
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
-FILES = (SCRIPT, GUARD, CONFIG, UNIT_FILE)
+FILES = (SCRIPT, GUARD, ROUTER, CONFIG, UNIT_FILE)
 """The files that a deployment knows beforehand. Those of the keys come from the hosts."""
 PACKAGES = f"{STATE_FOLDER}/packages"
 """The packages that Overweave has installed on the host, one a line."""
+SESSION_SECONDS = 180
+"""WireGuard drops a session of this age. Hosts that talk make a new one every two minutes."""
 MANAGERS = ("apt-get", "dnf", "yum", "zypper", "pacman")
 
 _TOOLS = """\
@@ -40,6 +46,7 @@ command -v wg > /dev/null && echo wg
 command -v wireguard-go > /dev/null && echo program
 command -v nft > /dev/null && echo nft
 { [ -c /dev/net/tun ] || modprobe -n -q tun; } 2> /dev/null && echo device
+read -r release < /proc/sys/kernel/osrelease && echo "release $release"
 for manager; do command -v "$manager" > /dev/null && echo "manager $manager" && break; done
 true
 """
@@ -58,13 +65,16 @@ PATH=$PATH:/usr/sbin:/sbin
 nft list table inet overweave > /dev/null 2>&1 && systemctl --quiet is-active overweave-guard && cat "$1"
 true
 """
+_ROUTED = '[ ! -e "$1" ] || { sh "$2" check 2> /dev/null && echo routed; }'
 QUERIES = (
     query_script(_TOOLS, *MANAGERS),
     query_script(_RUNNING, INTERFACE),
     # Most hosts have no tunnel, and need not wait for systemd.
     query_script('[ ! -e "$1" ] || systemctl show "$2" -p UnitFileState,ActiveState', UNIT_FILE, UNIT),
     query_script(_CLOSED, CLOSED),
-    *file_queries((PACKAGES, PEERS, *FILES)),
+    query_script(_ROUTED, ROUTES, ROUTER),
+    query_script('[ ! -e "$1" ] || date +%s', UNIT_FILE),
+    *file_queries((PACKAGES, PEERS, ROUTES, *FILES)),
 )
 
 
@@ -72,7 +82,8 @@ QUERIES = (
 class Tools:
     """What a host can run WireGuard with. ``wg``: it has the tools; ``kernel``: its kernel knows WireGuard;
     ``program``: it has ``wireguard-go``, which does the same outside of the kernel and needs ``device``,
-    /dev/net/tun. ``nft`` closes ports. ``manager`` is its package manager's program, "" if we know none."""
+    /dev/net/tun. ``nft`` closes ports. ``manager`` is its package manager's program, "" if we know none.
+    ``release`` is the version of its kernel."""
 
     wg: bool = False
     kernel: bool = False
@@ -80,78 +91,11 @@ class Tools:
     device: bool = False
     nft: bool = False
     manager: str = ""
+    release: str = ""
 
     @property
     def complete(self) -> bool:
         return self.wg and (self.kernel or (self.program and self.device))
-
-
-@dataclass(frozen=True)
-class Settings:
-    """The text of `CONFIG`, which `SCRIPT` reads as shell variables. ``relays``: the host also passes on
-    packets between others."""
-
-    port: int
-    address: IPv4Interface
-    mtu: int
-    relays: bool = False
-
-    def text(self) -> str:
-        relays = "yes" if self.relays else ""
-        return f"port={self.port}\naddress={self.address}\nmtu={self.mtu}\nrelays={relays}\n"
-
-
-def parse_settings(text: str) -> Settings | None:
-    """None for a text that makes no sense: it is written anew then."""
-    values = properties(text)
-    port, mtu = number(values.get("port", "")), number(values.get("mtu", ""))
-    try:
-        address = IPv4Interface(values.get("address", ""))
-    except ValueError:
-        return None
-    return Settings(port, address, mtu, bool(values.get("relays"))) if port and mtu else None
-
-
-KEEPALIVE = 25
-"""Seconds. Shorter than any router remembers where a packet came from."""
-
-
-@dataclass(frozen=True)
-class Entry:
-    """What `PEERS` says of another host.
-
-    ``host`` is its name, which only people read. ``key`` is its public key, "" while nobody knows it.
-    ``endpoint`` is the HOST:PORT to which packets go, "" if the other host begins. ``allowed`` has the
-    addresses in the tunnel that are reached through it. ``begins``: this host begins, and keeps the way open.
-    """
-
-    host: str = field(compare=False)
-    endpoint: str
-    allowed: tuple[str, ...]
-    begins: bool
-    key: str = ""
-
-    def text(self) -> str:
-        lines = [
-            f"# {self.host}",
-            "[Peer]",
-            f"PublicKey = {self.key}",
-            f"AllowedIPs = {', '.join(f'{address}/32' for address in self.allowed)}",
-            *([f"Endpoint = {self.endpoint}"] if self.endpoint else []),
-            *([f"PersistentKeepalive = {KEEPALIVE}"] if self.begins else []),
-        ]
-        return "".join(f"{line}\n" for line in lines)
-
-
-def parse_entries(text: str) -> tuple[Entry, ...]:
-    entries = []
-    for part in text.split("# ")[1:]:
-        host, *lines = part.splitlines() or [""]
-        values = {key.strip(): value.strip() for key, _, value in (line.partition("=") for line in lines)}
-        allowed = tuple(one.strip().removesuffix("/32") for one in values.get("AllowedIPs", "").split(","))
-        begins = "PersistentKeepalive" in values
-        entries.append(Entry(host, values.get("Endpoint", ""), allowed, begins, values.get("PublicKey", "")))
-    return tuple(entries)
 
 
 def parse_key(text: str) -> str:
@@ -175,6 +119,11 @@ class TunnelPeer:
     sent: int = 0
     keepalive: int = 0
 
+    @property
+    def at(self) -> str:
+        """The IPv4 address of its endpoint, "" without one."""
+        return ipv4(self.endpoint.rpartition(":")[0])
+
 
 @dataclass(frozen=True)
 class RunningTunnel:
@@ -194,6 +143,8 @@ class TunnelFacts:
     - ``enabled``: systemd starts the unit at every boot. ``active``: the unit has succeeded since the last.
     - ``packages``: those that Overweave has installed on the host.
     - ``closed``: the ports that only the tunnel lets in.
+    - ``routes`` are as `ROUTES` has them. ``routed``: the kernel follows them.
+    - ``now``: the host's time in seconds since 1970, by which handshakes have an age.
     """
 
     tools: Tools = field(default_factory=Tools)
@@ -204,6 +155,9 @@ class TunnelFacts:
     active: bool = False
     packages: tuple[str, ...] = ()
     closed: tuple[str, ...] = ()
+    routes: Routes = field(default_factory=Routes)
+    routed: bool = False
+    now: int = field(default=0, compare=False)
 
     @cached_property
     def settings(self) -> Settings | None:
@@ -219,9 +173,36 @@ class TunnelFacts:
         """The host's public key, "" while the tunnel is down."""
         return self.running.key if self.running else ""
 
+    @cached_property
+    def lacking(self) -> tuple[Entry, ...]:
+        """The entries that WireGuard does not have, or has with other addresses."""
+        peers = self.running.peers if self.running else ()
+        has = {peer.key: {str(one.network_address) for one in peer.allowed} for peer in peers}
+        return tuple(entry for entry in self.entries if has.get(entry.key) != {*entry.allowed, *entry.kept})
+
+    @property
+    def follows_entries(self) -> bool:
+        """Whether WireGuard runs with all entries, and with no other peer."""
+        return self.running is not None and not self.lacking and len(self.running.peers) == len(self.entries)
+
+    @property
+    def answering(self) -> int:
+        """How many of its entries WireGuard has a session with."""
+        keys = {entry.key for entry in self.entries} - {entry.key for entry in self.lacking}
+        return sum(p.key in keys and self.answers(p) for p in self.running.peers) if self.running else 0
+
+    def peer_for(self, address: str) -> TunnelPeer | None:
+        """The peer that gets the packets for an address."""
+        peers = self.running.peers if self.running and ipv4(address) else ()
+        return next((p for p in peers if any(IPv4Address(address) in one for one in p.allowed)), None)
+
+    def answers(self, peer: TunnelPeer) -> bool:
+        """Whether there is a session with a peer that WireGuard still accepts."""
+        return bool(peer.handshake) and self.now - peer.handshake < SESSION_SECONDS
+
 
 def parse_tunnel(results: Sequence[Result]) -> TunnelFacts:
-    tools, running, unit, closed, packages, peers, *files = results
+    tools, running, unit, closed, routed, now, packages, peers, routes, *files = results
     state = properties(unit.stdout)
     return TunnelFacts(
         _parse_tools(tools.stdout),
@@ -232,6 +213,9 @@ def parse_tunnel(results: Sequence[Result]) -> TunnelFacts:
         state.get("ActiveState") == "active",
         tuple(packages.stdout.split()),
         tuple(closed.stdout.split()),
+        parse_routes(routes.stdout),
+        bool(routed.stdout),
+        number(now.stdout.strip()) or 0,
     )
 
 
@@ -247,6 +231,7 @@ def _parse_tools(text: str) -> Tools:
         "device" in words,
         "nft" in words,
         words.get("manager", ""),
+        one_line(words.get("release", ""), 60),
     )
 
 

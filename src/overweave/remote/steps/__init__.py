@@ -14,7 +14,7 @@ from .containers import (
 )
 from .engine import ProvideImage, RemoveImage, RestartEngine, UpgradeEngine, is_version
 from .files import RELOAD, InstallUnit, RecordBefore, RemoveFile, RemoveUnit, WriteFile, WriteSecret
-from .gossip import JoinGossip, PassGate, TellLeft
+from .gossip import JoinGossip, PassGate, ProvePairs, TellLeft
 from .networks import (
     ConnectContainer,
     CreateNetwork,
@@ -70,6 +70,8 @@ from .tunnel import (
     InstallTunnel,
     RemovePackages,
     RemoveTunnel,
+    ReplaceTunnelKeys,
+    RouteOverlay,
 )
 
 __all__ = [
@@ -102,6 +104,7 @@ __all__ = [
     "MoveStore",
     "PassGate",
     "Plan",
+    "ProvePairs",
     "ProvideImage",
     "PutKeys",
     "RecordBefore",
@@ -123,12 +126,14 @@ __all__ = [
     "RenewAuthority",
     "RenewJoinTokens",
     "RenewUnlockKey",
+    "ReplaceTunnelKeys",
     "ResizeIngress",
     "RestartEngine",
     "RestoreKeys",
     "RestoreStore",
     "RetireServer",
     "RewireContainer",
+    "RouteOverlay",
     "Row",
     "RunContainer",
     "RunService",

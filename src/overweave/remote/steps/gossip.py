@@ -66,5 +66,15 @@ class TellLeft(HostStep):
         return f"tell the engine that {who} at {self.gone[0].vtep} {'are' if self.gone[1:] else 'is'} gone"
 
 
-FleetStep = JoinGossip | PassGate
+@dataclass(frozen=True)
+class ProvePairs(HostStep):
+    """Test all pairs of some hosts. Unlike a health gate, it makes no change permanent."""
+
+    hosts: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"test the pairs of {some(self.hosts)}"
+
+
+FleetStep = JoinGossip | PassGate | ProvePairs
 """Steps of the whole fleet: their ``host`` is ""."""

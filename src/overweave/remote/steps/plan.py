@@ -12,12 +12,12 @@ from .gossip import FleetStep, TellLeft
 from .networks import NetworkStep
 from .store import StoreStep
 from .swarm import SwarmStep
-from .tunnel import ConnectTunnel, TunnelStep
+from .tunnel import MeshStep, TunnelStep
 
 StepOnHost = (
     FileStep | EngineStep | ContainerStep | StoreStep | NetworkStep | SwarmStep | TunnelStep | TellLeft
 )
-Step = StepOnHost | FleetStep | ConnectTunnel
+Step = StepOnHost | FleetStep | MeshStep
 """Closed: add a new step to the union of its module, and mypy names every place that must know it."""
 
 

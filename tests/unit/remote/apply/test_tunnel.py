@@ -6,7 +6,8 @@ import pytest
 from tests.unit.remote.test_apply import Hosts
 
 from overweave.core.errors import OverweaveError
-from overweave.remote.facts.tunnel import SCRIPT, Entry, parse_entries
+from overweave.remote.facts.tunnel import SCRIPT
+from overweave.remote.facts.tunnel_files import Entry, parse_entries
 from overweave.remote.steps import ConnectTunnel
 
 KEYS = {name: f"{name * 43}=" for name in "abc"}

@@ -11,14 +11,13 @@ import pytest
 from overweave.remote.facts.tunnel import (
     CONFIG,
     QUERIES,
-    Entry,
     RunningTunnel,
     Tools,
     TunnelFacts,
     TunnelPeer,
-    parse_entries,
     parse_tunnel,
 )
+from overweave.remote.facts.tunnel_files import Entry, parse_entries
 
 from .answers import answers
 

@@ -1,0 +1,88 @@
+"""Tasks for the encrypted tunnel of a running overlay."""
+
+from __future__ import annotations
+
+from overweave.cli.report import data, text
+from overweave.core.errors import Refused
+from overweave.hosts import leave_tunnel as leaving
+from overweave.overlay.look import look
+from overweave.overlay.proof.place import refuse_without_network
+from overweave.overlay.session import Session
+from overweave.overlay.tunnel.keys import replace_keys
+from overweave.remote.steps import Plan
+
+from . import fleet, output_files
+from . import session as run
+from .executor import FleetContext, cluster_task
+from .options import LOCKED_HOSTS, OptionGroup
+from .overlay import conclude
+from .store_secrets import renew
+
+
+@cluster_task(
+    name="leave-tunnel",
+    help={"batch": "how many hosts move at once, as in 5 or 25%, with a proof after each batch (default: 1)"},
+)
+def leave_tunnel(
+    c: FleetContext,
+    hosts: OptionGroup = LOCKED_HOSTS,
+    network: str | None = None,
+    batch: str = "",
+    dry_run: bool = False,
+    yes: bool = False,
+    json: str | None = None,
+) -> None:
+    """
+    Take a running overlay out of its encrypted tunnel.
+
+    Opens the overlay's ports, and sends its packets past the tunnel, host by host, with a proof after each.
+    If one is red, all hosts go back into the tunnel. At the end, removes the tunnel with its keys and
+    packages. `fab deploy-overlay --encrypt` is the way in.
+
+    Example: fab leave-tunnel -H host1,host2
+    """
+    batches = fleet.batch(batch)
+    files = output_files.wanted(json=json)
+    progress = run.Progress()
+    with run.session(
+        c, **hosts, progress=progress, task="leave-tunnel", only_looks=dry_run, network=network
+    ) as session:
+        if session.fleet.tunnel:
+            raise Refused(
+                "the inventory asks for the tunnel, so the next deployment would bring it back",
+                hint="remove `underlay:` from the inventory first",
+            )
+        plans = leaving.make_plans(session, look(session), batches)
+        plan = Plan(tuple(stage for part in plans for stage in part.stages))
+        shown = text.plan(plan, session.fleet.names)
+        if dry_run or not plan:
+            run.show(shown, data.plan(plan), json)
+            return
+        text.console(stderr=files.on_stdout).print(shown)
+        run.confirm("Afterwards, the overlay is not encrypted, and its ports are open.", yes=yes)
+        matrix = leaving.leave_tunnel(session, plans)
+        conclude(matrix, files, progress, changed=True, plan=data.plan(plan)["stages"])
+
+
+@cluster_task(name="rotate-tunnel-keys")
+def rotate_tunnel_keys(
+    c: FleetContext, hosts: OptionGroup = LOCKED_HOSTS, dry_run: bool = False, json: str | None = None
+) -> None:
+    """
+    Replace the keys of the encrypted tunnel.
+
+    One host after the other makes a new key, and its peers change to it as soon as they hear it. Nothing
+    restarts, and connections stay open. If the proof at the end is red, all hosts get their old keys back.
+
+    Example: fab rotate-tunnel-keys -H host1,host2
+    """
+
+    def planned(session: Session) -> Plan:
+        facts = look(session)
+        if not (plan := replace_keys(facts)):
+            raise Refused("these hosts have no tunnel", hint="`fab deploy-overlay --encrypt` makes one")
+        refuse_without_network(session, facts)
+        return plan
+
+    message = "the tunnel's keys are replaced on all hosts, and the overlay is proven"
+    renew(c, hosts, "rotate-tunnel-keys", planned, message, dry_run=dry_run, json=json)

@@ -1,0 +1,118 @@
+"""Is the encrypted tunnel whole: up on every host, with all peers, and with the overlay inside?"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from overweave.core.findings import Finding, error, warning
+from overweave.core.printable import one_line
+from overweave.overlay.tunnel.connections import has_moved
+from overweave.overlay.tunnel.interface import is_up
+from overweave.overlay.tunnel.move import unrouted
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.live import Live
+from overweave.remote.facts.tunnel import INTERFACE, UNIT
+from overweave.remote.steps import InstallTunnel, some
+
+from .fault import Fault
+from .places import Places
+
+DEPLOY, REPAIR = "`fab deploy-overlay`", "`fab repair` starts the tunnel again"
+CUT_OFF = "no packet of the overlay passes between them"
+
+
+def interfaces(live: Live, places: Places) -> list[Fault]:
+    """Tunnels that don't run as their files say."""
+    if not live.fleet.tunnel:
+        return []
+    faults = []
+    for name in live.fleet.names:
+        host = live.facts.hosts[name]
+        if not host.tunnel.settings:
+            seen, matters = "it has no tunnel", "the overlay is to be encrypted"
+            faults.append(Fault(error("tunnel.missing", seen, matters=matters, fix=DEPLOY, host=name)))
+            continue
+        files = host.tunnel.files
+        faults += [Fault(one, (InstallTunnel(name, one.seen, files, files),)) for one in _unlike_files(host)]
+    return faults
+
+
+def _unlike_files(host: HostFacts) -> Iterator[Finding]:
+    tunnel, name = host.tunnel, host.name
+    if not is_up(host):
+        fix = f"{REPAIR}; `journalctl -u {UNIT}` says why it stopped"
+        yield error("tunnel.down", "its tunnel is down", matters="it is cut off", fix=fix, host=name)
+        return
+    assert tunnel.settings
+    assert tunnel.running
+    if not tunnel.enabled:
+        matters = "it is cut off after its next boot"
+        yield warning("tunnel.boot", f"{UNIT} is disabled", matters=matters, fix=REPAIR, host=name)
+    if tunnel.lacking:
+        seen = f"its tunnel lacks {some(one_line(entry.host, 60) for entry in tunnel.lacking)}"
+        yield error("tunnel.peer", seen, matters=CUT_OFF, fix=REPAIR, host=name)
+    if unknown := {peer.key for peer in tunnel.running.peers} - {entry.key for entry in tunnel.entries}:
+        seen = f"its tunnel accepts keys of no host of the fleet: {one_line(some(sorted(unknown)), 200)}"
+        yield error("tunnel.peer", seen, matters="they reach the overlay's ports", fix=REPAIR, host=name)
+    if (link := host.interfaces.named(INTERFACE)) and link.mtu != tunnel.settings.mtu:
+        seen = f"{INTERFACE} has the MTU {link.mtu}, and should have {tunnel.settings.mtu}"
+        yield error("tunnel.mtu", seen, matters="large packets are split or lost", fix=REPAIR, host=name)
+    if tunnel.routes.whole and not tunnel.routed:
+        seen = "the routes that lead its overlay into the tunnel are gone, or others come first in `ip rule`"
+        yield error("tunnel.routes", seen, matters="its packets may leave in clear", fix=REPAIR, host=name)
+
+
+def routes(live: Live, places: Places) -> list[Fault]:
+    """Hosts that have a tunnel, and have not moved into it."""
+    seen, matters = "its overlay goes past the tunnel", "its packets leave in clear"
+    return [
+        Fault(error("tunnel.routes", seen, matters=matters, fix=DEPLOY, host=name))
+        for name in unrouted(live.facts)
+        if (tunnel := live.facts.hosts[name].tunnel).settings and not tunnel.routes.whole
+    ]
+
+
+def peers(live: Live, places: Places) -> list[Fault]:
+    """What hosts whose tunnels are up know of each other."""
+    up = [host for name in live.fleet.names if is_up(host := live.facts.hosts[name]) and host.tunnel.settings]
+    return [Fault(finding) for host in up for finding in _of_peers(host, up)]
+
+
+def _of_peers(host: HostFacts, up: list[HostFacts]) -> Iterator[Finding]:
+    tunnel = host.tunnel
+    assert tunnel.running
+    ways = {address: entry for entry in tunnel.entries for address in entry.allowed}
+    running = {peer.key: peer for peer in tunnel.running.peers}
+    unknown = []
+    for other in up:
+        assert other.tunnel.settings
+        address = str(other.tunnel.settings.address.ip)
+        entry = ways.get(address)
+        if other is host or (entry and entry.allowed[0] != address):
+            continue
+        if entry is None or entry.key != other.tunnel.key:
+            unknown.append(other.name)
+        elif peer := running.get(entry.key):
+            if not tunnel.answers(peer) and entry.begins:
+                yield _silent(host, other, one_line(peer.endpoint or entry.endpoint, 100))
+            elif tunnel.answers(peer) and has_moved(other, entry.endpoint, peer.endpoint):
+                yield warning(
+                    "tunnel.endpoint",
+                    one_line(f"{other.name} has moved from {entry.endpoint} to {peer.endpoint}"),
+                    matters="the tunnel has followed it, and looks at the old address after a boot",
+                    fix=DEPLOY,
+                    host=host.name,
+                )
+    if unknown:
+        seen = f"its tunnel does not know the key of {some(unknown)}"
+        yield error("tunnel.peer", seen, matters=CUT_OFF, fix=DEPLOY, host=host.name)
+
+
+def _silent(host: HostFacts, other: HostFacts, endpoint: str) -> Finding:
+    return error(
+        "tunnel.handshake",
+        f"no handshake with {other.name} at {endpoint} in the last three minutes",
+        matters=CUT_OFF,
+        fix=f"let firewalls pass UDP to {endpoint}; {DEPLOY} looks for another way",
+        host=host.name,
+    )
