@@ -59,7 +59,7 @@ class Answering:
             "ip -json -4 address": json.dumps([{"ifname": "eth0", "mtu": 1500, "addr_info": [there]}]),
             "ip -json -4 route": json.dumps([route]),
             "dockerd --version": "Docker version 20.10.5+dfsg1, build 55c4c88\n",
-            "libkv/store": "consul etcd\n",
+            "--cluster-store=consul": "consul etcd\n",
         }
         return tuple(answers(queries, told))
 

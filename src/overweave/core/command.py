@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 REDACTED = "[redacted]"
 
@@ -56,8 +56,17 @@ class Command:
         return self.stdin.reveal().encode() if isinstance(self.stdin, Secret) else self.stdin
 
 
+@dataclass(frozen=True)
 class Query(Command):
-    """A command that changes nothing. A ``Reader`` accepts only these."""
+    """A command that changes nothing. A ``Reader`` accepts only these.
+
+    The other fields save processes if many are asked at once; the words alone give the same answer.
+    ``needs``: a path without which it succeeds and prints nothing. ``shared``: its first line of shell, which
+    sets a variable unless that is set already.
+    """
+
+    needs: str = ""
+    shared: str = ""
 
 
 class Change(Command):
@@ -71,6 +80,13 @@ def query(*words: str) -> Query:
 def query_script(text: str, *arguments: str, private: bool = False) -> Query:
     """A read-only POSIX shell script; ``arguments`` become ``$1``, ``$2``, … and need no quoting."""
     return Query(("sh", "-c", text, "sh", *arguments), private=private)
+
+
+def query_file(text: str, path: str, *arguments: str, private: bool = False) -> Query:
+    """As `query_script`, and only if ``path`` exists, which is ``$1``."""
+    return replace(
+        query_script(f'test -e "$1" || exit 0; {text}', path, *arguments, private=private), needs=path
+    )
 
 
 def change(*words: str, stdin: bytes | Secret = b"") -> Change:

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.model import AUTO, CONSUL, IMAGES, SWARM, TITLES, Fleet
 from overweave.overlay.cluster_store import placement
-from overweave.overlay.preflight.engine import FIRST_WITHOUT_A_STORE, version
 from overweave.overlay.preflight.engine_settings import forbidding_swarm
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
+from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE
+from overweave.core.engine_versions import version as version_of
 from overweave.core.errors import Refused, UsageError, refuse
-from overweave.overlay.preflight.engine import FIRST_WITHOUT_A_STORE
-from overweave.overlay.preflight.engine import version as version_of
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts

@@ -39,7 +39,7 @@ FROM = "@FROM@"
 APPEND = """\
 set -e
 umask 077
-line=$(cat)
+IFS= read -r line || true
 from=$4
 if [ ! "$from" ]; then
     [ -d "$1" ] || mkdir -p "$1"

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from overweave.core.engine_versions import version
 from overweave.core.errors import Refused
-from overweave.overlay.preflight.engine import version
 from overweave.overlay.swarm_mode.managers import ASKED, manager_of, running_engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RenewAuthority, RenewJoinTokens, Stage, make_plan, some

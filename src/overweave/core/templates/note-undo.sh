@@ -8,8 +8,8 @@ safe() { # All of it must be on the disk when the power goes, or nothing of it.
   sync "$@" 2> /dev/null || sync
 }
 # A host may be told of several changes at once: of its own, and of others that join its swarm.
-mkdir -p "$(dirname "$notes")"
-exec 7< "$(dirname "$notes")" && flock -w 60 7
+[ -d "${notes%/*}" ] || mkdir -p "${notes%/*}"
+exec 7< "${notes%/*}" && flock -w 60 7
 if [ ! -s "$notes/take-back" ]; then
   new=$notes
   if [ ! -d "$notes" ]; then
@@ -25,11 +25,12 @@ if [ ! -s "$notes/take-back" ]; then
   mv "$unit.new" "$unit"
   ln -sf "$unit" "$link"
   [ "$new" = "$notes" ] || mv "$new" "$notes"
-  safe "$(dirname "$notes")" "$(dirname "$unit")" "$(dirname "$link")"
+  safe "${notes%/*}" "${unit%/*}" "${link%/*}"
 fi
 # From 1000 on: names in the order of numbers. Those that were taken back are gone.
-last=$(ls "$notes" | sed -n 's/^\([0-9]*\)\..*/\1/p' | tail -n 1)
-number=$((${last:-999} + 1))
+last=999
+for entry in "$notes"/[0-9]*.*; do [ ! -e "$entry" ] || last=${entry##*/}; done
+number=$((${last%%.*} + 1))
 entry=$notes/$number.$kind
 cat > "$entry.new"
 mv "$entry.new" "$entry"

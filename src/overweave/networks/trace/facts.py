@@ -7,12 +7,13 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from overweave.core.command import query, query_script
+from overweave.core.command import query, query_file, query_script
 from overweave.core.model import VXLAN_PORT
 from overweave.core.printable import one_line
 from overweave.core.protocols import Reader
 from overweave.remote.facts import containers, firewall, namespaces, tunnel
 from overweave.remote.facts.containers import ContainerFact
+from overweave.remote.facts.docker_unit import query_engine_process
 from overweave.remote.facts.engine import parse_daemon_json
 from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.namespaces import HOST, Namespace
@@ -63,11 +64,10 @@ class Side:
 
 
 _ENGINE = (
-    query_script(
-        "pid=$(systemctl show -p MainPID --value docker.service)\n"
+    query_engine_process(
         'tr "\\0" "\\n" < "/proc/$pid/cmdline" | sed -n "s/^--cluster-advertise=//p" | head -n 1'
     ),
-    query_script('test ! -e "$1" || cat "$1"', "/etc/docker/daemon.json"),
+    query_file('cat "$1"', "/etc/docker/daemon.json"),
 )
 """These files spare questions to an engine with a cluster store. While the store is away, the engine takes
 more than 60 s to describe its networks and 30 s to describe itself (measured, 20.10.5). It lists containers

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
+from overweave.core.engine_versions import version
 from overweave.core.findings import Finding, Severity
 from overweave.core.model import ENCRYPTED, VXLAN_PORT
 from overweave.overlay.addresses import vxlan_port
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.firewall.remedy import OF_FIREWALLD
-
-from .engine import version
 
 Version = tuple[int, ...]
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import re
-
+from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.findings import Finding, error
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.docker_unit import STORE_FLAG
@@ -14,8 +13,6 @@ from overweave.remote.journal import DOCKER_20_10_AGAIN, OTHER_WAYS_OUT
 
 from .swarm_nodes import how_to_leave
 
-FIRST_WITHOUT_A_STORE = (22, 6)
-"""23.0, by the name of its betas."""
 SWARM_INSTEAD = "use the engines' own swarm instead: `--backend swarm`"
 
 
@@ -100,8 +97,3 @@ def missing(host: HostFacts) -> list[Finding]:
             )
         ]
     return []
-
-
-def version(text: str) -> tuple[int, ...]:
-    """``20.10.24+dfsg1`` as (20, 10, 24)."""
-    return tuple(int(part) for part in re.findall(r"\d+", text.split("+")[0].split("-")[0])[:3])

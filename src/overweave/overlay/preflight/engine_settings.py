@@ -7,11 +7,10 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from overweave.core.engine_versions import version
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
-
-from .engine import version
 
 FILES = "/etc/default/docker /etc/sysconfig/docker"
 FIRST_WITH_NFTABLES = (29,)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from overweave.core.engine_versions import version
 from overweave.core.findings import Finding, error
 from overweave.core.model import VXLAN_PORT
 from overweave.core.names import SWARM_NAMES, fits_swarm
@@ -15,7 +16,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import LOCKED
 
-from .engine import missing, version
+from .engine import missing
 from .engine_settings import forbidding_swarm
 from .swarm_nodes import how_to_leave
 

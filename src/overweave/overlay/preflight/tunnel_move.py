@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from overweave.core.engine_versions import version
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import WIREGUARD_OVERHEAD
 from overweave.overlay.addresses import underlay_addresses
@@ -10,8 +11,6 @@ from overweave.overlay.tunnel.move import is_outside
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import some
-
-from .engine import version
 
 FIRST_WITH_RULES_BY_PORT = (4, 17)
 ANEW = "run `fab destroy-overlay`, then `fab deploy-overlay --encrypt`"

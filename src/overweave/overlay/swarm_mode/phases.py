@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
+from overweave.core.engine_versions import version
 from overweave.core.model import Fleet
 from overweave.overlay import address_unit, anchor, boot_unit
 from overweave.overlay.addresses import Advertise, addresses
@@ -18,7 +19,6 @@ from overweave.overlay.network import (
     remove_left_over_probes,
     spec_of,
 )
-from overweave.overlay.preflight.engine import version
 from overweave.remote.facts.before import Before
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts

@@ -21,7 +21,7 @@ from .world import World
 WRITE = """\
 set -e
 umask 022
-mkdir -p -m "$3" "$(dirname "$1")"
+[ -d "${1%/*}/" ] || mkdir -p -m "$3" "${1%/*}"
 rm -f "$1.new"
 (umask 077 && cat > "$1.new")
 chmod "$2" "$1.new"
@@ -38,21 +38,24 @@ rm -f "$1" "$1.new" || exit
 if [ "$2" ]; then rmdir "$(dirname "$1")" 2>/dev/null; fi
 true
 """
-INSTALL_UNIT = """\
+ENABLE_UNIT = """\
 set -e
 umask 022
 unit=$1
 shift
 while [ $# -gt 0 ]; do
-  mkdir -p "$(dirname "$1")"
+  [ -d "${1%/*}" ] || mkdir -p "${1%/*}"
   printf %s "$2" > "$1.new"
   chmod 644 "$1.new"
   sync "$1.new" 2>/dev/null || true
   mv "$1.new" "$1"
   shift 2
 done
+systemctl --quiet --no-reload enable "$unit"
 systemctl daemon-reload
-systemctl --quiet enable "$unit"
+"""
+"""Arguments: the unit, then the path and the text of each of its files."""
+START_UNIT = """\
 case $unit in
 *.timer)
   # systemd takes a timer whose calendar it can't read, and leaves that out.
@@ -74,7 +77,7 @@ esac
 REMOVE_UNIT = """\
 unit=$1 folder=$2
 shift 2
-systemctl --quiet disable --now "$unit" 2>/dev/null
+systemctl --quiet --no-reload disable --now "$unit" 2>/dev/null
 for file in "$@"; do
   # What a timer has started goes on without it.
   case $file in /etc/systemd/system/*) timeout 20 systemctl --quiet stop "${file##*/}" 2>/dev/null ;; esac
@@ -112,7 +115,7 @@ def remove_file(step: RemoveFile, world: World) -> None:
 
 def install_unit(step: InstallUnit, world: World) -> None:
     words = (word for file in step.files.items() for word in file)
-    world.writers[step.host].do(change_script(INSTALL_UNIT, step.unit, *words))
+    world.writers[step.host].do(change_script(ENABLE_UNIT + START_UNIT, step.unit, *words))
 
 
 def remove_unit(step: RemoveUnit, world: World) -> None:

@@ -20,22 +20,10 @@ from overweave.remote.steps import (
     RemoveTunnel,
 )
 
+from .files import ENABLE_UNIT
 from .world import World
 
-INSTALL = """\
-set -e
-unit=$1
-shift
-umask 022
-while [ $# -gt 0 ]; do
-  mkdir -p "$(dirname "$1")"
-  printf %s "$2" > "$1.new"
-  sync "$1.new" 2> /dev/null || true
-  mv "$1.new" "$1"
-  shift 2
-done
-systemctl --quiet --no-reload enable "$unit"
-systemctl daemon-reload
+START = """\
 systemctl reset-failed "$unit" 2> /dev/null || true
 systemctl reload-or-restart "$unit" || {
   journalctl -u "$unit" -o cat -n 5 --no-pager 2> /dev/null
@@ -61,7 +49,7 @@ def remove_packages(step: RemovePackages, world: World) -> None:
 
 def install_tunnel(step: InstallTunnel, world: World) -> None:
     words = (word for file in step.files.items() for word in file)
-    world.writers[step.host].do(change_script(INSTALL, UNIT, *words))
+    world.writers[step.host].do(change_script(ENABLE_UNIT + START, UNIT, *words))
 
 
 def remove_tunnel(step: RemoveTunnel, world: World) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass
 
-from overweave.core.command import Result, query_script
+from overweave.core.command import Result, query, query_file
 
 from .question import Question
 
@@ -49,8 +49,6 @@ def parse_record(result: Result) -> Before | None:
     return None
 
 
-QUESTION = Question(
-    (query_script('test ! -e "$1" || cat "$1"', PATH),), lambda results: parse_record(results[0])
-)
-MOVING = Question((query_script('test -e "$1"', MOVE),), lambda results: results[0].ok)
+QUESTION = Question((query_file('cat "$1"', PATH),), lambda results: parse_record(results[0]))
+MOVING = Question((query("test", "-e", MOVE),), lambda results: results[0].ok)
 """Whether the host is moving from a cluster store to a swarm."""

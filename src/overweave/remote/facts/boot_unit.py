@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from overweave.core.command import Query, Result, query, query_script
+from overweave.core.command import Query, Result, query, query_file
 
 from .before import FOLDER as STATE_FOLDER
 from .parsing import properties
@@ -22,7 +22,7 @@ LIMIT = 1 << 17
 
 
 def file_queries(paths: Sequence[str]) -> tuple[Query, ...]:
-    return tuple(query_script('test ! -e "$1" || head -c "$2" "$1"', path, str(LIMIT)) for path in paths)
+    return tuple(query_file('head -c "$2" "$1"', path, str(LIMIT)) for path in paths)
 
 
 def files_there(paths: Sequence[str], results: Sequence[Result]) -> dict[str, str]:

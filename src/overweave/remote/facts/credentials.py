@@ -13,11 +13,11 @@ from base64 import b64encode
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from overweave.core.command import Result, Secret, query_script
+from overweave.core.command import Result, Secret, query_file
 from overweave.remote.stores.consul import FOLDER, SECRETS, TLS
 from overweave.remote.stores.etcd import TRUSTED
 
-from .docker_unit import UNIT
+from .docker_unit import query_engine_process
 from .question import Question
 
 ENVIRONMENT = f"{FOLDER}/engine.env"
@@ -136,16 +136,15 @@ def _token() -> Secret:
 
 LIMIT = 65536
 FILES = (SECRETS, ENVIRONMENT, OPERATOR, TLS, AUTHORITY, TRUSTED)
-_READ = 'test ! -e "$1" || { stat -c "%a %u" "$1" && head -c "$2" "$1"; }'
+_READ = 'stat -c "%a %u" "$1" && head -c "$2" "$1"'
 _RUNNING = """\
-pid=$(systemctl show -p MainPID --value "$1")
-tr '\\0' '\\n' 2> /dev/null < "/proc/$pid/environ" | grep -e "^$2=" -e "^$3="
+tr '\\0' '\\n' 2> /dev/null < "/proc/$pid/environ" | grep -e "^$1=" -e "^$2="
 true
 """
 
 QUERIES = (
-    *(query_script(_READ, path, str(LIMIT), private=True) for path in FILES),
-    query_script(_RUNNING, UNIT, VARIABLE, CERTIFICATE, private=True),
+    *(query_file(_READ, path, str(LIMIT), private=True) for path in FILES),
+    query_engine_process(_RUNNING, VARIABLE, CERTIFICATE, private=True),
 )
 
 

@@ -7,7 +7,7 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from overweave.core.command import Result, query_script
+from overweave.core.command import Result, query_file, query_script
 
 from .before import FOLDER as STATE_FOLDER
 from .parsing import text_map
@@ -19,7 +19,7 @@ SHIM = "overweave-shim-"
 """The name of a shim's unit begins with this. The name of its network follows."""
 
 QUERIES = (
-    query_script('test ! -e "$1" || head -c 1048576 "$1"', CONNECTED),
+    query_file('head -c 1048576 "$1"', CONNECTED),
     # The NUL separates the units: none of Overweave's has a line that begins with one.
     query_script(
         'for unit in "$1/$2"*.service; do [ -f "$unit" ] || continue; '

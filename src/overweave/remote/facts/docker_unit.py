@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from posixpath import basename
 
-from overweave.core.command import Result, query, query_script
+from overweave.core.command import Query, Result, query, query_file, query_script
 from overweave.core.protocols import Reader
 
 from .absent import Absent
@@ -22,8 +22,17 @@ DROP_IN = f"{DROP_IN_FOLDER}/zz-overweave.conf"
 FORMER_DROP_IN = f"{DROP_IN_FOLDER}/90-overweave.conf"
 """What earlier versions wrote. It stays until it has to change."""
 
+_PID = f': "${{overweave_pid=$(systemctl show -p MainPID --value {UNIT} 2> /dev/null)}}"'
+
+
+def query_engine_process(text: str, *arguments: str, private: bool = False) -> Query:
+    """As `query_script`, with the id of the engine's process in ``$pid``; 0 while it is down."""
+    return replace(
+        query_script(f"{_PID}; pid=$overweave_pid\n{text}", *arguments, private=private), shared=_PID
+    )
+
+
 NAMESPACES = """\
-pid=$(systemctl show -p MainPID --value "$1")
 readlink /proc/1/ns/net /proc/$pid/task/*/ns/net; echo
 stat -L -c 'net:[%i]' /run/docker/netns/* 2>/dev/null
 """
@@ -34,15 +43,15 @@ The host's is that of process 1, because the engine's first thread may be one th
 (measured).
 """
 
-NAMESPACES_AGAIN = query_script("sleep 0.5\n" + NAMESPACES, UNIT)
+NAMESPACES_AGAIN = query_engine_process("sleep 0.5\n" + NAMESPACES)
 
 QUERIES = (
     query("systemctl", "show", UNIT, "-p", "LoadState,ActiveState,MainPID,ExecMainStartTimestampMonotonic"),
     query("systemctl", "cat", UNIT),
-    query_script('test ! -e "$1" || cat "$1"', FORMER_DROP_IN),
-    query_script('test ! -e "$1" || cat "$1"', DROP_IN),
-    query_script('pid=$(systemctl show -p MainPID --value "$1"); cat "/proc/$pid/cmdline" 2>/dev/null', UNIT),
-    query_script(NAMESPACES, UNIT),
+    query_file('cat "$1"', FORMER_DROP_IN),
+    query_file('cat "$1"', DROP_IN),
+    query_engine_process('cat "/proc/$pid/cmdline" 2>/dev/null'),
+    query_engine_process(NAMESPACES),
     # The variables that EnvironmentFile= passes to ExecStart, such as $DOCKER_OPTS in Debian's unit.
     query_script('cat /etc/default/docker /etc/sysconfig/docker 2>/dev/null | grep -v "^ *#"; true'),
 )

@@ -8,15 +8,17 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from overweave.core.command import Result, query_script
+from overweave.core.command import Result, query_file, query_script
+from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.errors import EngineError, EngineSilent
 from overweave.core.model import ETCD, PROBE_LABEL, SPEC_LABEL
-from overweave.core.protocols import EngineReader, Json, unless_gone
+from overweave.core.protocols import EngineReader, Json, Reader, unless_gone
 from overweave.remote.facts.swarm.nodes import Member, parse_member
 
 from . import attachments
 from .absent import Absent
 from .attachments import Attachment
+from .docker_unit import query_engine_process
 from .images import name_of_image, parse_images
 from .parsing import objects, text, text_map
 from .question import Question
@@ -29,15 +31,13 @@ NOBODYS = frozenset({PROBE_LABEL, SPEC_LABEL, SWARMS})
 DOCKERD_QUERIES = (
     # A running engine reports its version itself, and starting the binary takes 0.1 s.
     query_script("command -v dockerd >/dev/null || exit; systemctl -q is-active docker || dockerd --version"),
-    # Debian 12 builds 20.10 without Consul, so the binary has to be searched. An engine that runs with a
-    # store supports it, and reading 90 MB takes 0.1 s.
-    query_script(
-        "pid=$(systemctl show -p MainPID --value docker.service)\n"
-        'has() { grep -q -- "--cluster-store=$1:" /proc/$pid/cmdline 2>/dev/null ||\n'
-        '  grep -q "libkv/store/$1" "$(command -v dockerd)"; }\n'
-        # All builds that have Consul have etcd.
-        "if has consul; then echo consul etcd; elif has etcd; then echo etcd; fi"
-    ),
+    # An engine that runs with Consul supports it, and all builds that have Consul have etcd.
+    query_engine_process('grep -qs -- --cluster-store=consul: "/proc/$pid/cmdline" && echo consul etcd'),
+)
+BUILT_WITH = query_script(
+    # grep is several times faster if it takes the file for text.
+    'has() { LC_ALL=C grep -aqF "libkv/store/$1" "$(command -v dockerd)"; }\n'
+    "if has consul; then echo consul etcd; elif has etcd; then echo etcd; fi"
 )
 
 
@@ -156,7 +156,7 @@ def parse_daemon_json(result: Result) -> DaemonJson:
 
 
 DAEMON_JSON = Question(
-    (query_script('test ! -e "$1" || cat "$1"', "/etc/docker/daemon.json"),),
+    (query_file('cat "$1"', "/etc/docker/daemon.json"),),
     lambda results: parse_daemon_json(results[0]),
 )
 
@@ -164,7 +164,7 @@ DAEMON_JSON = Question(
 @dataclass(frozen=True)
 class Dockerd:
     """The engine's program. ``version`` is "" while it runs, because the engine itself reports it. ``stores``
-    are the kinds of cluster stores that it was built with."""
+    are the kinds of cluster stores that it is known to support: see `with_stores`."""
 
     version: str
     stores: frozenset[str]
@@ -224,6 +224,15 @@ def look_at_engine(engine: EngineReader, dockerd: Dockerd | Absent) -> Engine | 
         attachments=attachments.parse_attachments(containers),
         member=parse_member(info),
     )
+
+
+def with_stores(engine: Engine | Absent, reader: Reader) -> Engine | Absent:
+    """The engine with the stores that it was built with: Debian 12 builds 20.10 without Consul. To search its
+    90 MB costs as much as all other facts together, so only old engines without a Consul are searched."""
+    if isinstance(engine, Absent) or engine.speaks_consul or version(engine.version) >= FIRST_WITHOUT_A_STORE:
+        return engine
+    stores = reader.ask(BUILT_WITH)[0].stdout.split()
+    return replace(engine, speaks_consul="consul" in stores, speaks_etcd="etcd" in stores)
 
 
 def _container(raw: Json, engine: EngineReader, images: dict[str, str]) -> Container:

@@ -162,7 +162,7 @@ def look_at_host(reader: Reader) -> HostFacts:
             identity=answers[identity.QUESTION],
             unit=docker_unit.confirm_stray_threads(answers[docker_unit.QUESTION], reader),
             interfaces=answers[interfaces.QUESTION],
-            engine=engine.look_at_engine(reader.engine, answers[engine.DOCKERD]),
+            engine=engine.with_stores(engine.look_at_engine(reader.engine, answers[engine.DOCKERD]), reader),
             daemon_json=answers[engine.DAEMON_JSON],
             before=answers[record.QUESTION],
             drop_in_folder=answers[DROP_IN_FOLDER],

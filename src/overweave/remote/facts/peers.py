@@ -19,11 +19,9 @@ QUERIES = (
     # that may be in a private network matter here. A busy web server has many thousands of others.
     query_script(
         "{\n"
-        "  ss -Hntu state connected | sed 's/[[:space:]]*$//; s/.*[[:space:]]//; s/:[0-9]*$//'\n"
-        "  grep -v UNREPLIED /proc/net/nf_conntrack | head -n 50000 |\n"
-        "    grep -oE '(src|dst)=[0-9.]+' | cut -d = -f 2\n"
-        "} 2> /dev/null | tr -d '[]' | sed 's/^::ffff://; s/%.*//' |\n"
-        "  grep -E '^(10|100|172|192)[.]' | sort -u | head -n 1000"
+        "  ss -Hntu state connected | sed 's/[[:space:]]*$//; s/.*[[:space:]]/=/; s/\\[::ffff://'\n"
+        "  grep -v -m 50000 UNREPLIED /proc/net/nf_conntrack\n"
+        "} 2> /dev/null | grep -oE '=(10|100|172|192)[.][0-9.]+' | sort -u | sed 's/=//; 1000q'"
     ),
 )
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network
 
-from overweave.core.command import Result, query_script
+from overweave.core.command import Result, query_file, query_script
 from overweave.core.printable import one_line
 
 from .before import FOLDER as STATE_FOLDER
@@ -52,6 +52,7 @@ true
 """
 # The first line begins with the private key, and each of the others has a preshared one in its second column.
 _RUNNING = """\
+command -v wg > /dev/null || exit 0
 wg show "$1" dump 2> /dev/null | {
   IFS= read -r own || exit 0
   printf '%s\\n' "$own" | cut -f 2-
@@ -60,20 +61,19 @@ wg show "$1" dump 2> /dev/null | {
 """
 # Only while the rules are there, too.
 _CLOSED = """\
-[ -e "$1" ] || exit 0
 PATH=$PATH:/usr/sbin:/sbin
 nft list table inet overweave > /dev/null 2>&1 && systemctl --quiet is-active overweave-guard && cat "$1"
 true
 """
-_ROUTED = '[ ! -e "$1" ] || { sh "$2" check 2> /dev/null && echo routed; }'
+_ROUTED = 'sh "$2" check 2> /dev/null && echo routed'
 QUERIES = (
     query_script(_TOOLS, *MANAGERS),
     query_script(_RUNNING, INTERFACE),
     # Most hosts have no tunnel, and need not wait for systemd.
-    query_script('[ ! -e "$1" ] || systemctl show "$2" -p UnitFileState,ActiveState', UNIT_FILE, UNIT),
-    query_script(_CLOSED, CLOSED),
-    query_script(_ROUTED, ROUTES, ROUTER),
-    query_script('[ ! -e "$1" ] || date +%s', UNIT_FILE),
+    query_file('systemctl show "$2" -p UnitFileState,ActiveState', UNIT_FILE, UNIT),
+    query_file(_CLOSED, CLOSED),
+    query_file(_ROUTED, ROUTES, ROUTER),
+    query_file("date +%s", UNIT_FILE),
     *file_queries((PACKAGES, PEERS, ROUTES, *FILES)),
 )
 

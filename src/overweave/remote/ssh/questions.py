@@ -14,16 +14,10 @@ class Questions:
     def __init__(self, queries: Sequence[Query]) -> None:
         self._queries = queries
         self._mark = mark = token_hex(16)
-        self.command = Command(
-            (
-                "sh",
-                "-c",
-                "".join(
-                    f"{query.shell()} </dev/null\nprintf '\\n{mark} %d\\n' $?; echo '{mark}' >&2\n"
-                    for query in queries
-                ),
-            )
-        )
+        end = f"end_of_query() {{ printf '\\n{mark} %d\\n' $?; echo '{mark}' >&2; }}"
+        shared = dict.fromkeys(f"{query.shared} </dev/null" for query in queries if query.shared)
+        asked = (f"{_line(query)} </dev/null; end_of_query" for query in queries)
+        self.command = Command(("sh", "-c", "\n".join((*shared, end, *asked))))
         self.shown = "\n".join(query.shell() for query in queries)
         """A record shows this instead of the script."""
 
@@ -54,3 +48,13 @@ class Questions:
                 pieces[number] = f"{status}{end}{REDACTED}" if output else pieces[number]
         shown = Result(whole.command, whole.status, f"\n{self._mark} ".join(pieces), whole.stderr).output
         return shown.replace(f"{self._mark}\n", "").replace(self._mark, "exit code")
+
+
+def _line(query: Query) -> str:
+    """A look at a host has seventy queries, and starting programs is most of what it costs."""
+    match query.words:
+        case ("sh", "-c", text, "sh", *arguments):
+            line = f"({Command(('set', '--', *arguments)).shell()}; {text}\n)"
+        case _:
+            line = query.shell()
+    return f"{Command(('test', '!', '-e', query.needs)).shell()} || {line}" if query.needs else line

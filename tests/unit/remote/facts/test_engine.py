@@ -47,7 +47,9 @@ class Told:
 
 
 def asked(version="Docker version 20.10.5+dfsg1, build 55c4c88\n", stores="consul etcd\n"):
-    return parse_dockerd(answers(DOCKERD_QUERIES, {"dockerd --version": version, "libkv/store": stores}))
+    return parse_dockerd(
+        answers(DOCKERD_QUERIES, {"dockerd --version": version, "--cluster-store=consul": stores})
+    )
 
 
 @pytest.mark.parametrize(

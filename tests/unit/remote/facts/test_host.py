@@ -9,6 +9,7 @@ import pytest
 from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError
 from overweave.core.model import Access, Host
 from overweave.remote.facts.before import Before
+from overweave.remote.facts.engine import BUILT_WITH
 from overweave.remote.facts.host import look_at_host
 
 from .answers import answers
@@ -23,7 +24,7 @@ TOLD = {
     "ip -json -4 address": (FOLDER / "address.json").read_text(),
     "ip -json -4 route": (FOLDER / "route.json").read_text(),
     "dockerd --version": "",
-    "libkv/store": "",
+    "--cluster-store=consul": "consul etcd\n",
     "sh /etc/docker/daemon.json": '{"debug": true}',
     "/var/lib/overweave/before.json": Before(frozenset({"bridge"}), frozenset(), True).text(),
     "test -d": (0, ""),
@@ -44,7 +45,7 @@ class Asked:
         self.round_trips += 1
         if isinstance(self._told, Exception):
             raise self._told
-        return tuple(answers(queries, self._told))
+        return tuple(answers(queries, {"libkv/store": "etcd\n"} if queries == (BUILT_WITH,) else self._told))
 
 
 def test_all_facts_come_in_one_round_trip():
@@ -54,10 +55,18 @@ def test_all_facts_come_in_one_round_trip():
     assert (facts.name, facts.reached_at, facts.identity.hostname) == ("web1", "10.96.0.11", "box")
     assert (facts.unit.main_pid, facts.unit.exec_start.split()[0]) == (921, "/usr/bin/dockerd")
     assert facts.interfaces.holding("10.96.0.11").name == "eth0"
-    assert (facts.engine.version, facts.engine.speaks_consul) == ("20.10.5+dfsg1", False)
+    assert (facts.engine.version, facts.engine.speaks_consul) == ("20.10.5+dfsg1", True)
     assert facts.daemon_json.settings == {"debug": True}
     assert facts.before == Before(frozenset({"bridge"}), frozenset(), True)
     assert facts.drop_in_folder is True
+
+
+@pytest.mark.parametrize(("version", "searched"), [("20.10.24", True), ("28.5.2", False)])
+def test_only_the_program_of_an_old_engine_is_searched_for_its_stores(version, searched):
+    engine = CAPTURED | {"info": CAPTURED["info"] | {"ServerVersion": version}}
+    reader = Asked(TOLD | {"--cluster-store=consul": ""}, engine)
+    found = look_at_host(reader).engine
+    assert (reader.round_trips, found.speaks_consul, found.speaks_etcd) == (1 + searched, False, searched)
 
 
 def test_a_bare_host_without_docker():

@@ -9,15 +9,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from overweave.core.command import Result, query_script
+from overweave.core.command import Result
 from overweave.remote import certificates
+from overweave.remote.facts.docker_unit import query_engine_process
 from overweave.remote.facts.parsing import ipv4
 from overweave.remote.facts.question import Question
 
 LOOK = """\
-pid=$(systemctl show -p MainPID --value docker.service)
 # A running engine has this file open. With userns-remap, its folder is inside the data-root.
-root=$(readlink "/proc/$pid/fd/"* 2> /dev/null | sed -n 's|/volumes/metadata.db$||p' | head -n 1)
+root=$(readlink "/proc/$pid/fd/"* 2> /dev/null | sed -n '\\|/volumes/metadata.db$| { s|||p; q; }')
 if [ ! "$root" ]; then
   data=$(sed -n 's/.*"data-root"[^"]*"\\([^"]*\\)".*/\\1/p' /etc/docker/daemon.json 2> /dev/null)
   data=${data:-/var/lib/docker}
@@ -31,7 +31,7 @@ test ! -e "$file" || {
   head -c 65536 "$file"
 }
 """
-QUERIES = (query_script(LOOK),)
+QUERIES = (query_engine_process(LOOK),)
 RENEWED = 0.8
 """A running engine renews its certificate before this part of its life has passed: at a random moment between
 half of it and this (swarmkit, ca/renewer.go)."""

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from overweave.core.command import query_script
+from overweave.core.command import query_file
 from overweave.core.errors import Refused
 from overweave.core.model import PROBE_LABEL, SPEC_LABEL
 from overweave.core.printable import one_line
@@ -24,7 +24,7 @@ from overweave.remote.facts.parsing import NONSENSE, objects, reading_answer, te
 
 from .records import INGRESS
 
-QUERY = query_script('test ! -e "$1" || cat "$1"', MOVE)
+QUERY = query_file('cat "$1"', MOVE)
 OURS = frozenset({PROBE_LABEL, SPEC_LABEL})
 
 
