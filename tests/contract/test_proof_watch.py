@@ -92,6 +92,12 @@ def test_nothing_of_the_overlay_may_pass_a_tunnel_by(spaces):
     assert (seen[TWO].clear, seen[TWO].encrypted) == (1, 0)
 
 
+def test_a_later_fragment_is_not_taken_for_vxlan_whatever_its_bytes(spaces):
+    with watched(spaces, tunnel=51820, interface="overweave0") as seen:
+        send(spaces, ONE, TWO, 51820, "04000000" + f"{4789:04x}" * 800, from_port=51820)
+    assert seen[ONE] == Traffic(0, 1)
+
+
 def test_a_packet_that_passes_two_interfaces_counts_once(spaces):
     one = spaces[ONE]
     one.do("ip", "link", "add", "br0", "up", "type", "bridge")

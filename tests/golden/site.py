@@ -12,6 +12,7 @@ import re
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
+from itertools import permutations
 
 from overweave.core.command import Secret
 from overweave.core.model import ANCHOR_LABEL, AUTO, ETCD, MTU_OPTION
@@ -70,6 +71,7 @@ from overweave.remote.steps import (
     LeaveSwarm,
     MoveStore,
     PassGate,
+    ProvePairs,
     ProvideImage,
     RecordBefore,
     RemoveContainer,
@@ -84,6 +86,7 @@ from overweave.remote.steps import (
     RemoveVolume,
     ResizeIngress,
     RestartEngine,
+    RouteOverlay,
     RunContainer,
     RunService,
     StartContainer,
@@ -157,7 +160,8 @@ class Box:
     @property
     def at(self):
         """Its address for the overlay."""
-        return str(self.tunnel.settings.address.ip) if self.tunnel.settings else self.address
+        settings = self.tunnel.settings
+        return (settings.keeps or str(settings.address.ip)) if settings else self.address
 
     def __post_init__(self):
         self.hostname = self.hostname or self.name
@@ -679,13 +683,21 @@ class Site:
                 box.routes = box.routes | {str(its.settings.address.network): INTERFACE}
             case ConnectTunnel():
                 self._connect(step)
+            case RouteOverlay():
+                for name in step.hosts:
+                    its, routes = self.boxes[name].tunnel, step.routes_of(name)
+                    assert its.running
+                    self.boxes[name].tunnel = replace(its, routes=routes, routed=bool(routes.ports))
+            case ProvePairs():
+                self._prove_ways()
             case ClosePorts():
                 assert box.tunnel.tools.nft
                 assert step.previous == box.tunnel.closed
                 box.tunnel = replace(box.tunnel, closed=step.ports)
             case RemoveTunnel():
-                assert not box.carries_flags
-                assert not box.member, "its swarm is in there"
+                keeps = box.tunnel.settings and box.tunnel.settings.keeps
+                assert keeps or not box.carries_flags
+                assert keeps or not box.member, "its swarm is in there"
                 box.routes = {to: via for to, via in box.routes.items() if via != INTERFACE}
                 box.interfaces = {name: its for name, its in box.interfaces.items() if name != INTERFACE}
                 box.tunnel = TunnelFacts(box.tunnel.tools, packages=box.tunnel.packages)
@@ -708,13 +720,26 @@ class Site:
             case _:
                 raise AssertionError(f"the site does not know {step!r}")
 
+    def _prove_ways(self):
+        """Both directions of a pair take one way, and no closed port is on it."""
+
+        def inside(one, other):
+            return one.tunnel.routes.whole or other.at in one.tunnel.routes.only
+
+        for one, other in permutations(self.boxes.values(), 2):
+            assert inside(one, other) == inside(other, one)
+            assert inside(one, other) or not other.tunnel.closed
+
     def _connect(self, step):
         for name, entries in step.entries.items():
             its = self.boxes[name].tunnel
             assert its.running
             assert step.previous[name] == its.peers
             known = [replace(e, key=e.key or self.boxes[e.host].tunnel.key) for e in entries]
-            peers = tuple(TunnelPeer(e.key, e.endpoint, ()) for e in known)
+            peers = tuple(
+                TunnelPeer(e.key, e.endpoint, tuple(map(IPv4Network, {*e.allowed, *e.kept})), handshake=1)
+                for e in known
+            )
             text = "".join(entry.text() for entry in known)
             self.boxes[name].tunnel = replace(its, peers=text, running=replace(its.running, peers=peers))
 

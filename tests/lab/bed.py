@@ -64,7 +64,7 @@ FAB = Path(sys.executable).with_name("fab")
 OVERWEAVE = Path(sys.executable).with_name("overweave")
 DOWN = (docker.errors.DockerException, requests.RequestException)
 """What a call of an engine ends with that does not run, or goes down under it."""
-SECONDS = 150
+SECONDS = 240
 """The longest that one command may take, on a busy machine."""
 
 
@@ -240,11 +240,11 @@ class Bed:
             **(streams | more),
         )
 
-    def run(self, *words: str, **more: Any) -> Ran:
+    def run(self, *words: str, seconds: float = SECONDS, **more: Any) -> Ran:
         """Run a command to its end, whatever that is. No command may ever end with a traceback."""
         with self.start(*words, **more) as process:
             try:
-                out, err = process.communicate(timeout=SECONDS)
+                out, err = process.communicate(timeout=seconds)
             except subprocess.TimeoutExpired:
                 process.kill()
                 raise AssertionError(f"{words} did not end: {process.communicate()}") from None

@@ -15,6 +15,7 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 from functools import cache
 from pathlib import Path
 
@@ -115,7 +116,18 @@ def _watched(request, streams, told):
     return request["words"]
 
 
+def _end(status):
+    """As the interpreter ends, but without taking all modules apart, which copies the server's memory."""
+    threading._shutdown()
+    atexit._run_exitfuncs()
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(status)
+
+
 if __name__ == "__main__":
+    import jinja2  # noqa: F401
+
     import overweave.cli.program  # noqa: F401
     from overweave.cli.collection import collect
 
@@ -123,4 +135,10 @@ if __name__ == "__main__":
     collect(Path.cwd())
     sys.argv = serve(socket.socket(fileno=int(sys.argv[1])))
     sys.path[0] = os.path.dirname(sys.argv[0])
-    runpy.run_path(sys.argv[0], run_name="__main__")
+    try:
+        runpy.run_path(sys.argv[0], run_name="__main__")
+        _end(0)
+    except SystemExit as e:
+        if not isinstance(e.code, int):
+            raise
+        _end(e.code)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import signal
+from functools import partial
+
 import pytest
 from tests.lab.bed import GREEN
 
@@ -61,4 +64,27 @@ def test_a_swarm_is_taken_as_it_is_and_what_is_wrong_with_it_is_told_with_what_m
     begun.do("host1", "docker network create --driver overlay --ingress ingress")
     wait_for(lambda: "ingress" in begun.do("host1", "docker network ls"), 20, "the network")
     assert "nothing found" in begun.fab("doctor").ok().out
+    move_to_another_address(begun)
     begun.fab("destroy-overlay", "--yes").ok()
+
+
+def move_to_another_address(bed):
+    """host2, with a container and a label, by a run that is interrupted and one that goes on."""
+    image, wanted = bed.wanted()["images"]["probe"], bed.wanted()
+    bed.do("host1", "docker node update --label-add disk=ssd host2")
+    on_it = "--network overweave --network-alias web --ip 10.211.7.7"
+    bed.do("host2", f"docker run -d --name app-host2 {on_it} {image} sleep 9999")
+    before = bed.living("host2")
+    bed.do("host2", f"ip address add {AT}.22/32 dev eth0; ip route replace {AT}.0/25 dev eth0 src {AT}.22")
+    bed.undo.append(lambda: bed.do("host2", f"ip address del {AT}.22/32 dev eth0"))
+    bed.undo.append(partial(bed.write, bed.inventory.name, bed.wanted()))
+    wanted["hosts"]["host2"]["advertise"] = f"{AT}.22"
+    bed.write(bed.inventory.name, wanted)
+    assert bed.broken_off("remove the node", signal.SIGINT, "replace-address", "host2", "--yes").status == 130
+    assert "`fab replace-address host2` goes on with it" in bed.deploy().said
+    assert GREEN in bed.fab("replace-address", "host2", "--yes").ok().out
+    assert bed.do("host2", "docker info -f {{.Swarm.NodeAddr}}") == f"{AT}.22\n"
+    assert bed.do("host1", "docker node inspect -f {{.Spec.Labels}} host2") == "map[disk:ssd]\n"
+    assert "from 10.211.7.7" in bed.do("host1", "docker exec overweave-anchor-overweave-host1 ping -c 1 web")
+    assert bed.living("host2") == before
+    bed.do("host2", "docker rm -f app-host2")

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+import time
 
 import pytest
 from tests.contract.test_proof_watch import SEND, vxlan
 from tests.lab import drill
-from tests.lab.bed import GREEN, NET, NOTHING_TO_DO, differences
+from tests.lab.bed import GREEN, NET, NOTHING_TO_DO, SLOT, bed_of, differences, fresh
 
 from overweave.lab.waiting import wait_for
 
@@ -18,6 +19,7 @@ def packages(bed):
     return {host.name: bed.do(host.name, "dpkg-query -W -f '${Package} ${Version}\\n'") for host in bed.hosts}
 
 
+CLEAR = r"(?m)^clear: 0 packets, [1-9]\d* encrypted \(WireGuard\)$"
 VNI = 9
 RULES = "nft list table inet overweave 2> /dev/null || :"
 
@@ -58,7 +60,9 @@ def test_an_overlay_in_a_tunnel_survives_a_reboot_and_leaves_nothing(bed):
     ran = bed.deploy("--encrypt").ok()
     assert GREEN in ran.out
     assert "connect the tunnels of 3 hosts" in ran.out
-    assert re.search(r"^clear: 0 packets, [1-9]\d* encrypted \(WireGuard\)$", ran.out, re.MULTILINE)
+    assert re.search(CLEAR, ran.out)
+    sizes = bed.do("host2", "docker exec overweave-anchor-overweave-host2 ip -o link")
+    assert re.findall(r"eth\d.* mtu (\d+)", sizes) == ["1370", "1420"], "the overlay, and docker_gwbridge"
     for host in bed.hosts:
         shown = bed.do(host.name, "wg show overweave0 latest-handshakes")
         assert len([line for line in shown.splitlines() if not line.endswith("\t0")]) == 2
@@ -72,3 +76,28 @@ def test_an_overlay_in_a_tunnel_survives_a_reboot_and_leaves_nothing(bed):
     assert differences(before, bed.state()) == []
     assert packages(bed) == installed
     assert bed.do("host2", RULES) == ""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["20.10-consul", "28"])
+def test_hosts_behind_routers_come_back_get_new_keys_and_lose_their_relay(engine, tmp_path):
+    lab = fresh(f"w{SLOT}", hosts=5, subnet=f"10.99.{70 + SLOT}.0/24", engines=[engine], behind_nat=2)
+    with bed_of(lab, tmp_path) as bed:
+        ran = bed.deploy("--encrypt").ok()
+        assert "host4 and host5 go through host1" in ran.out
+        assert "20 of 20 directed pairs green" in ran.out
+        assert re.search(CLEAR, ran.out)
+        assert bed.deploy().out == NOTHING_TO_DO
+        bed.fab("rotate-certificates", "--yes").ok()
+        drill.off(bed.hosts, hard=False)
+        since = time.monotonic()
+        drill.on(bed.hosts)
+        bed.prove("20 of 20 directed pairs green", 120)
+        print(f"green {time.monotonic() - since:.0f} s after all five began to boot")
+        assert "host4: without the tunnel, host1" in bed.fab("leave-tunnel", "--yes").said
+        ends = (f"overweave-anchor-overweave-host{number}" for number in (4, 5))
+        assert "through host1" in bed.fab("trace", *ends).ok().out
+        if engine == "28":
+            ran = bed.fab("remove-host", "host1", "--yes").ok()
+            assert "host4 and host5 go through host2" in ran.out
+            assert "12 of 12 directed pairs green" in ran.out

@@ -15,6 +15,7 @@ TASKS = {
     "overlay": ("deploy-overlay", "preflight", "validate-overlay", "plan-overlay", "destroy-overlay"),
     "status": ("status", "audit", "consul-ui"),
     "hosts": ("add-host", "remove-host", "replace-host"),
+    "replace_address": ("replace-address",),
     "doctor": ("doctor", "repair"),
     "store": ("store-status", "store-backup", "store-backups", "store-restore", "store-rebuild"),
     "store_servers": (

@@ -20,10 +20,12 @@ GROUPS = {
         "audit",
     ),
     "Change the overlay": ("repair", "apply-networks", "add-host", "remove-host", "replace-host"),
+    "Encrypted tunnel": ("rotate-tunnel-keys", "leave-tunnel"),
     "Inventory": ("init", "show-inventory", "inventory-schema"),
     "Swarm": (
         "migrate",
         "prove-services",
+        "replace-address",
         "rotate-join-tokens",
         "swarm-unlock-key",
         "unlock-swarm",

@@ -29,6 +29,7 @@ from .migrate import leave_store, migrate
 from .networks import apply_networks, networks
 from .options import HELP
 from .overlay import change_network, deploy_overlay, destroy_overlay, end_with, preflight, validate_overlay
+from .replace_address import replace_address
 from .services import prove_services
 from .session import Progress, confirm, session
 from .status import audit, status, wait_for_engines
@@ -44,6 +45,7 @@ from .store_servers import (
 )
 from .swarm import recover_swarm, rotate_join_tokens, rotate_unlock_key, swarm_unlock_key, unlock_swarm
 from .trace import trace
+from .tunnel import leave_tunnel, rotate_tunnel_keys
 
 __all__ = [
     "FROM_STEP",
@@ -66,6 +68,7 @@ __all__ = [
     "doctor",
     "follow",
     "leave_store",
+    "leave_tunnel",
     "migrate",
     "networks",
     "one_by_one",
@@ -77,11 +80,13 @@ __all__ = [
     "recover_swarm",
     "remove_host",
     "repair",
+    "replace_address",
     "replace_host",
     "restart_engines",
     "rotate_certificates",
     "rotate_gossip_key",
     "rotate_join_tokens",
+    "rotate_tunnel_keys",
     "rotate_unlock_key",
     "session",
     "show",

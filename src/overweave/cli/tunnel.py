@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from rich.console import Group
+from rich.text import Text
+
 from overweave.cli.report import data, text
 from overweave.core.errors import Refused
 from overweave.hosts import leave_tunnel as leaving
@@ -15,7 +18,7 @@ from . import fleet, output_files
 from . import session as run
 from .executor import FleetContext, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
-from .overlay import conclude
+from .overlay import asking, conclude
 from .store_secrets import renew
 
 
@@ -39,6 +42,9 @@ def leave_tunnel(
     If one is red, all hosts go back into the tunnel. At the end, removes the tunnel with its keys and
     packages. `fab deploy-overlay --encrypt` is the way in.
 
+    An overlay that was encrypted from its start knows its hosts by addresses in the tunnel. Each of them
+    first gets its own, which interrupts its containers.
+
     Example: fab leave-tunnel -H host1,host2
     """
     batches = fleet.batch(batch)
@@ -52,15 +58,16 @@ def leave_tunnel(
                 "the inventory asks for the tunnel, so the next deployment would bring it back",
                 hint="remove `underlay:` from the inventory first",
             )
-        plans = leaving.make_plans(session, look(session), batches)
-        plan = Plan(tuple(stage for part in plans for stage in part.stages))
-        shown = text.plan(plan, session.fleet.names)
+        facts = look(session)
+        plan, first = leaving.make_plan(session, facts, batches), leaving.describe_new_addresses(facts)
+        shown = Group(*([Text(first)] if first else []), text.plan(plan, session.fleet.names))
         if dry_run or not plan:
-            run.show(shown, data.plan(plan), json)
+            run.show(shown, data.plan(plan) | {"new_addresses": leaving.known_inside(facts)}, json)
             return
         text.console(stderr=files.on_stdout).print(shown)
-        run.confirm("Afterwards, the overlay is not encrypted, and its ports are open.", yes=yes)
-        matrix = leaving.leave_tunnel(session, plans)
+        run.confirm(f"{first} Afterwards, the overlay is in clear, and its ports are open.".strip(), yes=yes)
+        before = asking(session, yes=yes, stderr=files.on_stdout)
+        plan, matrix = leaving.leave_tunnel(session, facts, batches, before)
         conclude(matrix, files, progress, changed=True, plan=data.plan(plan)["stages"])
 
 

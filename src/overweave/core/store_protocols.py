@@ -104,6 +104,9 @@ class EtcdStore(KeyValue, Protocol):
         """Add a server without data, which the others reach at this URL. Raises `StoreError`, for example
         until all other servers have been connected for some seconds."""
 
+    def move_member(self, id_: str, url: str) -> None:
+        """Let the others reach a server at another URL. Raises `StoreError`."""
+
     def remove_member(self, id_: str) -> None:
         """Remove a server by its id. Raises `StoreError` like `add_member`."""
 

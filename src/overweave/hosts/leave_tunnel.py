@@ -8,35 +8,114 @@ from overweave.core.errors import Refused, refuse
 from overweave.core.findings import refusals
 from overweave.core.model import Batch
 from overweave.overlay import changes
+from overweave.overlay.addresses import underlay_addresses
+from overweave.overlay.deploy import deploy
 from overweave.overlay.look import look
+from overweave.overlay.network import existing_overlay, underlay_mtu
 from overweave.overlay.preflight.migration import under_way
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.place import refuse_without_network
 from overweave.overlay.session import Session
-from overweave.overlay.tunnel.connections import refuse_part
+from overweave.overlay.tunnel.connections import as_reached_before, refuse_part
 from overweave.overlay.tunnel.move import move_out
 from overweave.overlay.tunnel.phases import remove
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import Plan, some
+from overweave.remote.steps import Plan, Stage, some
+
+from . import replace_address
+from .change import Before
 
 
-def make_plans(session: Session, facts: FleetFacts, batch: Batch) -> tuple[Plan, Plan]:
-    """The move, which is taken back if it fails, and then the removal of the tunnel. Raises `Refused`."""
+def known_inside(facts: FleetFacts) -> list[str]:
+    """Hosts that the overlay knows by their addresses in the tunnel, in the order in which they get their
+    own: one that has begun, and managers or servers last."""
     fleet = facts.fleet
-    removal = remove(facts, fleet.names)
-    if not removal or not fleet.tunnel:
-        return Plan(), removal
+    keeping = fleet.tunnel.keeping if fleet.tunnel else fleet.names
+    inside = [
+        name for name in fleet.names if name not in keeping or (fleet.tunnel and facts.hosts[name].rejoining)
+    ]
+    carrying = fleet.managers if fleet.in_swarm else fleet.servers
+    return sorted(inside, key=lambda name: (not facts.hosts[name].rejoining, name in carrying))
+
+
+def describe_new_addresses(facts: FleetFacts) -> str:
+    """What it costs the hosts that are `known_inside`; "" if there are none."""
+    inside = known_inside(facts)
+    cost = "Its engine restarts for that; with a server of the store, the other engines may restart, too"
+    if facts.fleet.in_swarm:
+        cost = f"It leaves the swarm and joins it again: {replace_address.COST}"
+    first = f"The overlay knows {some(inside)} by addresses in the tunnel, so first each gets its own."
+    return f"{first} {cost}." if inside else ""
+
+
+def make_plan(session: Session, facts: FleetFacts, batch: Batch) -> Plan:
+    """What happens when no host is `known_inside` any more. Raises `Refused` for all that is in the way."""
+    if not facts.fleet.tunnel:
+        return remove(facts, facts.fleet.names)
     refuse(refusals(under_way(facts)))
     refuse_part(facts)
-    refuse_without_network(session, facts)
-    if inside := [name for name in fleet.names if name not in fleet.tunnel.keeping]:
-        raise Refused(f"the overlay knows {some(inside)} by addresses in the tunnel", hint="x")
-    return move_out(facts, batch), removal
+    if not any(host.rejoining for host in facts.hosts.values()):
+        refuse_without_network(session, facts)
+    if known_inside(facts):
+        refuse(_hidden(facts))
+    return Plan(move_out(facts, batch).stages + remove(facts, facts.fleet.names).stages)
 
 
-def leave_tunnel(session: Session, plans: tuple[Plan, Plan]) -> Matrix:
-    for plan in filter(None, plans):
+def _hidden(facts: FleetFacts) -> list[Refused]:
+    """Hosts that only the tunnel brings together with the others."""
+    survey, own = as_reached_before(facts).survey, underlay_addresses(facts)[0]
+    assert survey is not None
+    refused = []
+    for name, advertise in own.items():
+        at = {
+            other: survey.reached.get((other, name), "").rpartition(":")[0] for other in own if other != name
+        }
+        if others := [other for other, address in at.items() if address != advertise.address]:
+            refused.append(
+                Refused(
+                    f"without the tunnel, {some(others)} would not reach it at {advertise.address}",
+                    host=name,
+                    hint=f"keep the tunnel, or run `fab remove-host {name}` first",
+                )
+            )
+    return refused
+
+
+def leave_tunnel(session: Session, facts: FleetFacts, batch: Batch, before: Before) -> tuple[Plan, Matrix]:
+    """What was done, and the last proof. A red one ends it, with the overlay still in the tunnel.
+    ``before`` is called with the plan of each host that is `known_inside`."""
+    network = session.fleet.network
+    if network.mtu and (mtu := _mtu_in_use(facts)) and mtu != network.mtu:
+        session.progress("", f"the network keeps its size: write `mtu: {mtu}` into the inventory afterwards")
+        session.fleet = replace(session.fleet, network=replace(network, mtu=mtu))
+    stages: list[Stage] = []
+    for name in known_inside(facts):
+        plan, matrix = _give_own_address(session, name, before)
+        stages += plan.stages
+        if matrix.failed:
+            return Plan(tuple(stages)), matrix
+    facts = look(session) if stages else facts
+    # One after the other: the move can be taken back only while the tunnel is there.
+    for plan in filter(None, (move_out(facts, batch), remove(facts, facts.fleet.names))):
         apply(plan, changes.world(session))
+        stages += plan.stages
     session.fleet = replace(session.fleet, tunnel=None)
-    return changes.proven(session, look(session))
+    return Plan(tuple(stages)), changes.proven(session, look(session))
+
+
+def _mtu_in_use(facts: FleetFacts) -> int:
+    network = existing_overlay(facts)
+    return underlay_mtu(network) if network else 0
+
+
+def _give_own_address(session: Session, name: str, before: Before) -> tuple[Plan, Matrix]:
+    fleet = session.fleet
+    assert fleet.tunnel is not None
+    session.fleet = replace(fleet, tunnel=replace(fleet.tunnel, keeping=fleet.tunnel.keeping | {name}))
+    if not fleet.in_swarm:
+        done = deploy(session, before=before)
+        return done.plan, done.matrix or changes.proven(session, done.facts)
+    plan = replace_address.make_plan(session, look(session), name)
+    before(plan)
+    return plan, replace_address.carry_out(session, plan)

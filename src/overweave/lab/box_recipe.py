@@ -113,7 +113,7 @@ FILES: Mapping[str, tuple[int, str]] = {
 _MORE: Mapping[str, tuple[str, ...]] = {
     "bullseye": ("consul",),
     "bookworm": ("systemd-resolved", "etcd-server", "etcd-client"),
-    "trixie": ("systemd-resolved", "docker-cli"),
+    "trixie": ("systemd-resolved", "docker-cli", "wireguard-tools"),
 }
 
 BOXES: Mapping[str, Recipe] = {

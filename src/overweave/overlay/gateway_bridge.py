@@ -16,7 +16,7 @@ from ipaddress import IPv4Network
 from itertools import islice
 from typing import Any
 
-from overweave.core.model import Fleet
+from overweave.core.model import MTU_OPTION, Fleet
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -35,6 +35,8 @@ from overweave.remote.steps import (
 )
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
+from .addresses import addresses
+from .cluster_store.host import running
 from .free_subnets import Spans, free_bridge_subnet
 from .reachable import common
 
@@ -62,24 +64,33 @@ def command(subnet: IPv4Network) -> str:
     return f"docker network create --subnet {subnet} {options} {GATEWAY_BRIDGE}"
 
 
-def spec(subnet: IPv4Network) -> dict[str, Any]:
-    """The body of ``POST /networks/create``."""
+def spec(subnet: IPv4Network, mtu: int = 0) -> dict[str, Any]:
+    """The body of ``POST /networks/create``. ``mtu``: 0 for the engine's own."""
     return {
         "Name": GATEWAY_BRIDGE,
         "Driver": "bridge",
         "CheckDuplicate": True,
         "IPAM": {"Driver": "default", "Config": [{"Subnet": str(subnet)}]},
-        "Options": OPTIONS,
+        "Options": OPTIONS | ({MTU_OPTION: str(mtu)} if mtu else {}),
     }
 
 
 def hosts_that_need_bridge(facts: FleetFacts) -> dict[str, str]:
     """Hosts whose engines must not create the bridge themselves, each with the reason."""
+    small = [name for name in facts.fleet.names if running(facts.hosts[name])] if _mtu(facts) else []
     return {
         name: why
-        for name, why in risks(facts).items()
+        for name, why in (
+            dict.fromkeys(small, "its packets have to fit into the tunnel") | risks(facts)
+        ).items()
         if isinstance(engine := facts.hosts[name].engine, Engine) and not engine.network(GATEWAY_BRIDGE)
     }
+
+
+def _mtu(facts: FleetFacts) -> int:
+    """The MTU of the tunnel, through which containers reach other hosts; 0 if the engines' own fits."""
+    sizes = [advertise.mtu for advertise in addresses(facts)[0].values()] if facts.fleet.tunnel else []
+    return min((size for size in sizes if size < 1500), default=0)
 
 
 def risks(facts: FleetFacts) -> dict[str, str]:
@@ -115,7 +126,8 @@ def make_bridge_first(plan: Plan, facts: FleetFacts, joining: Collection[str] = 
     subnet = free_bridge_subnet(facts) if wanted else None
     if subnet is None:
         return plan
-    create = {host: CreateNetwork(host, why, GATEWAY_BRIDGE, spec(subnet)) for host, why in wanted.items()}
+    bridge = spec(subnet, _mtu(facts))
+    create = {host: CreateNetwork(host, why, GATEWAY_BRIDGE, bridge) for host, why in wanted.items()}
     stages = tuple(
         replace(stage, steps=tuple(_create_after_record(stage.steps, create))) for stage in plan.stages
     )

@@ -10,6 +10,7 @@ from overweave.core.errors import Refused
 from overweave.core.image_names import listed_name
 from overweave.core.model import PROBE_LABEL, SPEC_LABEL, Fleet
 from overweave.remote.facts.before import PATH as RECORD_PATH
+from overweave.remote.facts.before import REJOIN
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import ProvideImage, RemoveFile, RemoveImage, Step
@@ -60,7 +61,8 @@ def forget_deployment(fleet: Fleet, host: HostFacts) -> list[Step]:
     # In a swarm, no deployment has brought the store's image.
     brought = (fleet.images.probe,) if fleet.in_swarm else (fleet.store.image, fleet.images.probe)
     note = RemoveFile(host.name, "the host is as it was", RECORD_PATH, with_folder=True)
-    return [*remove_images(host, brought), note]
+    rejoin = [RemoveFile(host.name, "it does not join again", REJOIN)] if host.rejoining else []
+    return [*remove_images(host, brought), *rejoin, note]
 
 
 def remove_images(host: HostFacts, images: Iterable[str]) -> list[Step]:

@@ -85,6 +85,13 @@ def carried(fleet: Fleet, mtu: int) -> int:
     return mtu - WIREGUARD_OVERHEAD if fleet.tunnel and not fleet.tunnel.keeping else mtu
 
 
+def existing_overlay(facts: FleetFacts) -> NetworkFact | None:
+    """The fleet's overlay network, as the first engine that has it lists it."""
+    engines = (host.engine for host in facts.hosts.values() if isinstance(host.engine, Engine))
+    networks = (engine.network(facts.fleet.network.name) for engine in engines)
+    return next((network for network in networks if network and network.driver == "overlay"), None)
+
+
 def container_mtu(network: NetworkFact) -> int:
     """Bytes that a container on a network can send in one packet, as the network was created, whatever the
     underlay can carry now."""

@@ -47,14 +47,17 @@ from .steps import (
     InstallUnit,
     JoinGossip,
     JoinSwarm,
+    LabelNode,
     LeaveNetwork,
     LeaveSwarm,
     MendRows,
+    MoveMember,
     MoveStore,
     PassGate,
     ProvePairs,
     ProvideImage,
     PutKeys,
+    ReconnectContainer,
     RecordBefore,
     RecoverQuorum,
     RejoinNetwork,
@@ -221,7 +224,8 @@ def note_of(step: Step, *, swarm_is_new: bool = False) -> Note | None:
         case ClosePorts():
             return Note("last", _write_back({CLOSED: " ".join(step.previous)}) + _RELOAD_TUNNEL)
         case InstallTunnel():
-            return Note("last", _write_back(step.previous) + _RELOAD_TUNNEL)
+            # An engine that restarts needs the tunnel as it was.
+            return Note("service", _write_back(step.previous) + _RELOAD_TUNNEL)
         case RestartEngine():
             start = _START.format(shlex.join(step.stops)) if step.stops else "true\n"
             return Note("engine" if step.same else "restart", start)
@@ -292,8 +296,8 @@ def note_of(step: Step, *, swarm_is_new: bool = False) -> Note | None:
         ):
             # They belong to a removal: the next run goes on with it.
             return None
-        case StopContainers() | StartContainers() | RewireContainer():
-            # They belong to a move to or from a swarm: the same command goes on with it.
+        case StopContainers() | StartContainers() | RewireContainer() | ReconnectContainer() | LabelNode():
+            # They belong to a move to, from or within a swarm: the same command goes on with it.
             return None
         case ChangeRole() | ChangeAutolock() | UnlockSwarm() | ResizeIngress():
             # They change an existing swarm, or a new one that ends anyway: the next run goes on from there.
@@ -306,6 +310,7 @@ def note_of(step: Step, *, swarm_is_new: bool = False) -> Note | None:
             | RetireServer()
             | RemovePeer()
             | AddMember()
+            | MoveMember()
             | RemoveMember()
             | ForgetQuorum()
             | RecoverQuorum()

@@ -27,6 +27,8 @@ def in_batches(
     """The restarts, with a gate after each batch. ``first``: hosts of the store, whose engines have already
     restarted. If there is only one batch they share its gate, otherwise they have their own."""
     hosts = list(dict.fromkeys(step.host for step in engines))
+    # Nobody reaches a host at its new address before its restart, so no other gate could be passed.
+    hosts.sort(key=lambda name: facts.hosts[name].advertised in ("", advertise[name].address))
     size = batch.size(len(facts.fleet.hosts))
     parts = _split(hosts, size, agent_steps.stopping(facts.fleet, facts.hosts, engines))
     if len(parts) <= 1 and size >= len(hosts) + len(first):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from posixpath import basename
 
 from overweave.core.command import Secret
@@ -123,7 +124,11 @@ def configure(
     if store_is_new:
         # A starting engine waits 60 s for a container whose network is gone (measured).
         steps += [step for step in remove_anchors(facts, "its network is gone") if step.host == host.name]
-    return files, [*steps, restart(host.name, why, host.engine)]
+    step = restart(host.name, why, host.engine)
+    if host.advertised not in ("", advertise.address):
+        peers = {name: str(view.address) for name, view in facts.views.items() if name != host.name}
+        step = replace(step, former=host.advertised, peers=peers)
+    return files, [*steps, step]
 
 
 def store_config(facts: FleetFacts, advertise: Mapping[str, Advertise], host: str) -> str:

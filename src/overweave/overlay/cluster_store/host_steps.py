@@ -13,8 +13,8 @@ from overweave.overlay.images import provide_images
 from overweave.overlay.network import remove_left_over_probes
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.steps import AwaitAgent, AwaitLeader, MoveStore, Step
-from overweave.remote.stores import consul
+from overweave.remote.steps import AwaitAgent, AwaitLeader, MoveMember, MoveStore, Step
+from overweave.remote.stores import consul, etcd
 
 from . import backup_timer
 from . import host as cluster_host
@@ -149,6 +149,10 @@ def _run_and_wait(situation: Situation, name: str, *, restarts: bool) -> tuple[l
     run, wait = cluster_host.run_store(facts, facts.hosts[name], config)
     if name not in fleet.servers:
         return run, []
+    address = situation.peers[name]
+    if facts.store and facts.store.leader and etcd.has_moved(facts.hosts[name].store_config, address):
+        via = next((server for server in fleet.servers if server != name), name)
+        run = [MoveMember(name, "the others call it at the address that they know", via, address), *run]
     if situation.keeps_quorum and (run or restarts):
         return run, _wait_for_quorum(situation, name, run) or wait
     if restarts and not wait and fleet.store.in_engine and situation.store_is_new:

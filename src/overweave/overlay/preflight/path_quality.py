@@ -7,9 +7,8 @@ from collections.abc import Mapping
 from overweave.core.findings import Finding, Severity, note, warning
 from overweave.core.model import VXLAN_OVERHEAD
 from overweave.overlay.addresses import addresses
-from overweave.overlay.network import carried, underlay_mtu
+from overweave.overlay.network import carried, existing_overlay, underlay_mtu
 from overweave.remote.facts.between.paths import PairFacts, Path, Travel
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 
 from .directions import Direction, Group, arrows, groups
@@ -30,10 +29,8 @@ def wanted_mtu(facts: FleetFacts) -> int:
     fleet = facts.fleet
     if fleet.network.mtu:
         return carried(fleet, fleet.network.mtu)
-    for host in facts.hosts.values():
-        network = host.engine.network(fleet.network.name) if isinstance(host.engine, Engine) else None
-        if network and network.driver == "overlay":
-            return underlay_mtu(network)
+    if network := existing_overlay(facts):
+        return underlay_mtu(network)
     return min(a.mtu for a in addresses(facts)[0].values())
 
 

@@ -22,7 +22,6 @@ from overweave.remote.steps import RunContainer
 CLOSED = "no container can join a network of the swarm there, not even by `docker run` (moby/moby#35889)"
 LATER = "one that is on it is cut off when it starts again"
 
-LEAVE = "docker swarm leave --force"
 ENDING = "`docker swarm leave --force` ends that swarm, with its services, networks, secrets and configs;"
 
 
@@ -86,6 +85,13 @@ def known_by(facts: FleetFacts) -> list[Finding]:
     findings = []
     for name in facts.fleet.names:
         host = facts.hosts[name]
+        if host.rejoining:
+            seen, fix = (
+                "a change of its address was interrupted",
+                f"`fab replace-address {name}` goes on with it",
+            )
+            findings.append(error("swarm.address", seen, fix=fix, host=name))
+            continue
         if not isinstance(host.engine, Engine) or not host.engine.member.active:
             continue
         for address in dict.fromkeys((ipv4(host.engine.member.address), host.advertised)):
@@ -127,19 +133,15 @@ def _joining_anew(facts: FleetFacts, name: str, address: str) -> str:
     """How a host rejoins its swarm with another address. A manager can't change its own: it has to become a
     worker first, and if it is the only manager, nobody can make it one."""
     host = facts.hosts[name]
-    # The first attempt may time out on peers that the engine does not reach.
-    leave = f"`{LEAVE} || {LEAVE}` there, then `fab deploy-overlay` lets it join again"
-    if not isinstance(host.engine, Engine) or not host.engine.member.manager:
-        return leave
-    node, at = facts.node(name), facts.manager(facts.hosts, besides=name)
-    if facts.swarm and node and at:
-        return f"`docker node demote {facts.swarm.called(node)}` on {at}, {leave}"
+    replace = f"`fab replace-address {name}`"
+    manages = isinstance(host.engine, Engine) and host.engine.member.manager
+    if not manages or facts.manager(facts.hosts, besides=name):
+        return f"{replace} lets it leave and join again, with its containers"
     interface = next((i for i in host.interfaces.all if i.addresses and not i.is_dockers), None)
     device = interface.name if interface else "INTERFACE"
     return (
         f"give it that address again, as by `ip address add {address}/32 dev {device}`: it is the only "
-        f"manager, and nodes look for it there (docker/for-linux#523). Or {ENDING} then `fab deploy-overlay` "
-        "begins another"
+        f"manager, and nodes look for it there (docker/for-linux#523). Then {replace} moves it to its new one"
     )
 
 

@@ -6,7 +6,7 @@ from overweave.core.engine_versions import version
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import WIREGUARD_OVERHEAD
 from overweave.overlay.addresses import underlay_addresses
-from overweave.overlay.network import underlay_mtu
+from overweave.overlay.network import existing_overlay, underlay_mtu
 from overweave.overlay.tunnel.move import is_outside
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -85,12 +85,8 @@ def split_packets(facts: FleetFacts) -> list[Finding]:
     fleet = facts.fleet
     if not fleet.tunnel:
         return []
-    engines = (host.engine for host in facts.hosts.values())
-    network = next(
-        (n for e in engines if isinstance(e, Engine) and (n := e.network(fleet.network.name))), None
-    )
-    cards = underlay_addresses(facts)[0]
-    if network is None or network.driver != "overlay" or not cards:
+    network, cards = existing_overlay(facts), underlay_addresses(facts)[0]
+    if network is None or not cards:
         return []
     name = min(cards, key=lambda host: cards[host].mtu)
     card = cards[name]

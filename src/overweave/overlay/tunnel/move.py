@@ -59,7 +59,8 @@ def move_out(facts: FleetFacts, batch: Batch) -> Plan:
     """The plan that opens the overlay's ports, and sends it past the tunnel. The tunnel itself stays."""
     tunnels = {name: facts.hosts[name].tunnel for name in facts.fleet.names}
     opened = tuple(ClosePorts(name, OUT_OF, (), t.closed) for name, t in tunnels.items() if t.closed)
-    inside = [name for name, tunnel in tunnels.items() if tunnel.routes.ports]
+    # A host without routes or an address of its own is still to get both.
+    inside = [n for n, t in tunnels.items() if t.routes.ports or (t.settings and not t.settings.keeps)]
     order = sorted(inside, key=lambda name: bool((s := tunnels[name].settings) and s.relays))
     return make_plan(Stage("ports", opened, guarded=True), *_turns(facts, order, batch, into=False))
 

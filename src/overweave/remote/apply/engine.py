@@ -10,12 +10,14 @@ from overweave.core.protocols import Writer, unless_gone
 from overweave.remote.facts.docker_unit import UNIT
 from overweave.remote.steps import ProvideImage, RemoveImage, RestartEngine, UpgradeEngine, is_version
 
+from .gossip import await_forgotten
 from .world import World
 
 SHOWN = 5_000_000
 """Uploads of more bytes than this show their progress."""
 RESTART_SECONDS = 90
 """An engine that can't bring its overlay up delays its own start by 60 s (measured)."""
+STOP = 'systemctl stop docker.socket 2>/dev/null; timeout "$2" systemctl stop "$1"'
 RESTART = """\
 systemctl daemon-reload && {
   systemctl reset-failed "$1" 2>/dev/null
@@ -29,7 +31,12 @@ exit $status
 
 
 def restart_engine(step: RestartEngine, world: World) -> None:
-    _restart(world.writers[step.host])
+    writer = world.writers[step.host]
+    if step.former:
+        world.progress(step.host, f"it stays down until the others have forgotten {step.former}: about 40 s")
+        writer.do(change_script(STOP, UNIT, str(RESTART_SECONDS)))
+        await_forgotten(step.former, step.peers, world)
+    _restart(writer)
 
 
 def _restart(writer: Writer) -> None:

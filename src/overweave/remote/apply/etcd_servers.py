@@ -1,11 +1,11 @@
-"""Adds and removes servers of a store in etcd."""
+"""Adds, moves and removes servers of a store in etcd."""
 
 from __future__ import annotations
 
 from overweave.core.errors import DeadlineExceeded, StoreError
 from overweave.core.waiting import wait_until
 from overweave.remote.facts.store import etcd as etcd_facts
-from overweave.remote.steps import AddMember, RemoveMember
+from overweave.remote.steps import AddMember, MoveMember, RemoveMember
 from overweave.remote.stores import etcd
 
 from .world import World
@@ -15,9 +15,9 @@ SECONDS = 30.0
 Until then it only answers status 500."""
 
 
-def change_members(step: AddMember | RemoveMember, world: World) -> None:
+def change_members(step: AddMember | MoveMember | RemoveMember, world: World) -> None:
     """Repeat the call until the list of servers shows the change: an answer may get lost."""
-    store = world.etcd(step.host)
+    store = world.etcd(step.via if isinstance(step, MoveMember) else step.host)
     why = "no answer"
 
     def done() -> bool:
@@ -28,6 +28,10 @@ def change_members(step: AddMember | RemoveMember, world: World) -> None:
                 if any(member.address.rpartition(":")[0] == step.address for member in members):
                     return True
                 store.add_member(etcd.peer_url(step.address))
+            elif isinstance(step, MoveMember):
+                for member in members:
+                    if member.name == step.host:
+                        store.move_member(member.id, etcd.peer_url(step.address))
             else:
                 if all(member.id != step.id for member in members):
                     return True

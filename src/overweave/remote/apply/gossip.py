@@ -81,6 +81,20 @@ def join_gossip(addresses: Mapping[str, str], world: World) -> list[tuple[str, .
     return found
 
 
+def await_forgotten(address: str, peers: Mapping[str, str], world: World) -> None:
+    """Wait until no peer lists a member at this address. Until then they refuse its name at any other one
+    ("Conflicting address"), and an engine that hears so leaves the gossip for good."""
+
+    def forgotten() -> bool:
+        views = each(peers, lambda name: view(world.writers[name], peers[name]), cancel=world.cancel).all()
+        return not any(seen and seen.of(IPv4Address(address)) for seen in views.values())
+
+    # Each drops members that are dead for 30 s, when it has probed all others, one a second.
+    seconds = 2 * GOSSIP_SECONDS + len(peers)
+    what, hint = f"the other engines forget {address}", "does another engine run at that address?"
+    wait_until(forgotten, what=what, seconds=seconds, clock=world.clock, interval=1.0, hint=hint)
+
+
 def tell_left(step: TellLeft, world: World) -> None:
     events.tell(lambda: world.writers[step.host].stream(step.address, PORT), step.gone)
 

@@ -21,6 +21,7 @@ from overweave.remote.steps import (
     DisconnectEndpoint,
     HoldAddresses,
     LeaveNetwork,
+    ReconnectContainer,
     RejoinNetwork,
     RemoveNetwork,
 )
@@ -166,6 +167,15 @@ def connect_container(step: ConnectContainer, world: World) -> None:
         world,
         also=("not found",),
     )
+
+
+def reconnect_container(step: ReconnectContainer, world: World) -> None:
+    """No error for a container that was removed in the meantime."""
+    engine = world.engine(step.host)
+    if unless_gone(engine.container, step.container) is not None:
+        retry(
+            lambda: _connect(engine, step.network, step.container, step.settings), world, also=("not found",)
+        )
 
 
 def _connect(engine: Engine, network: str, container: str, settings: Mapping[str, Any]) -> None:

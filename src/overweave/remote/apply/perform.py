@@ -57,6 +57,7 @@ ACTIONS = (
     .on(steps.CreateNetwork, networks.create_network)
     .on(steps.RemoveNetwork, networks.remove_network)
     .on(steps.ConnectContainer, networks.connect_container)
+    .on(steps.ReconnectContainer, networks.reconnect_container)
     .on(steps.LeaveNetwork, networks.leave_network)
     .on(steps.RejoinNetwork, networks.rejoin_network)
     .on(steps.DisconnectEndpoint, networks.disconnect_endpoint)
@@ -82,6 +83,7 @@ ACTIONS = (
     .on(steps.CheckVersion, consul_servers.check_version)
     .on(steps.ForgetAgent, forget_agent.forget_agent)
     .on(steps.AddMember, etcd_servers.change_members)
+    .on(steps.MoveMember, etcd_servers.change_members)
     .on(steps.RemoveMember, etcd_servers.change_members)
     # A swarm
     .on(steps.InitSwarm, swarm.init_swarm)
@@ -89,6 +91,7 @@ ACTIONS = (
     .on(steps.JoinSwarm, swarm.join_swarm)
     .on(steps.LeaveSwarm, swarm.leave_swarm)
     .on(steps.ChangeRole, swarm.change_role)
+    .on(steps.LabelNode, swarm.label_node)
     .on(steps.RemoveNode, swarm.remove_node)
     .on(steps.TakeOverSwarm, swarm.take_over_swarm)
     .on(steps.RenewAuthority, swarm_secrets.renew_authority)

@@ -12,6 +12,7 @@ from overweave.remote.steps import (
     ChangeRole,
     InitSwarm,
     JoinSwarm,
+    LabelNode,
     LeaveSwarm,
     RemoveNode,
     ResizeIngress,
@@ -75,6 +76,18 @@ def leave_swarm(step: LeaveSwarm, world: World) -> None:
 
 def remove_node(step: RemoveNode, world: World) -> None:
     world.engine(step.host).remove_node(step.node)
+
+
+def label_node(step: LabelNode, world: World) -> None:
+    manager, id_ = world.engine(step.via), swarm.member(world.engine(step.host)).node
+
+    def label() -> None:
+        node = swarm.look_at_nodes(manager).nodes.get(id_)
+        if node is None:
+            raise EngineError(f"{step.via} does not list its node", hint="run the same command again")
+        manager.change_node(id_, node.version, {**node.spec, "Labels": dict(step.labels)})
+
+    retry(label, world, also=("out of sequence", "does not list"))
 
 
 def join_swarm(step: JoinSwarm, world: World) -> None:

@@ -88,6 +88,10 @@ class EtcdHttp:
         with self._call(f"adding the server at {url}"):
             self._answer("post", "/v2/members", sent={"peerURLs": [url]})
 
+    def move_member(self, id_: str, url: str) -> None:
+        with self._call(f"moving server {id_} to {url}"):
+            self._answer("put", f"/v2/members/{quote(id_, safe='')}", sent={"peerURLs": [url]})
+
     def remove_member(self, id_: str) -> None:
         with self._call(f"removing server {id_}"):
             self._answer("delete", f"/v2/members/{quote(id_, safe='')}")

@@ -12,6 +12,8 @@ from .question import Question
 FOLDER = "/var/lib/overweave"
 PATH = f"{FOLDER}/before.json"
 
+REJOIN = f"{FOLDER}/rejoin.json"
+"""A host has this note while it leaves its swarm and joins it again with another address."""
 MOVE = f"{FOLDER}/move.json"
 """This file exists while the host moves from a cluster store to a swarm: see `swarm.migrate`."""
 
@@ -52,3 +54,4 @@ def parse_record(result: Result) -> Before | None:
 QUESTION = Question((query_file('cat "$1"', PATH),), lambda results: parse_record(results[0]))
 MOVING = Question((query("test", "-e", MOVE),), lambda results: results[0].ok)
 """Whether the host is moving from a cluster store to a swarm."""
+REJOINING = Question((query("test", "-e", REJOIN),), lambda results: results[0].ok)

@@ -80,6 +80,7 @@ class HostFacts:
     - ``drop_in_folder``: docker.service has a folder for drop-ins in /etc, and not only for Overweave's.
     - ``store_config`` is the text of the store's configuration file, "" without one.
     - ``moving``: the host is moving from a cluster store to a swarm.
+    - ``rejoining``: it has begun to leave its swarm and to join it with another address.
     - ``node_certificate`` is the engine's certificate in its swarm, None without one.
     """
 
@@ -103,6 +104,7 @@ class HostFacts:
     node_certificate: NodeCertificate | None = None
     peers: Peers = field(default_factory=Peers)
     tunnel: TunnelFacts = field(default_factory=TunnelFacts)
+    rejoining: bool = False
 
     @cached_property
     def known(self) -> tuple[Known, ...]:
@@ -142,6 +144,7 @@ def look_at_host(reader: Reader) -> HostFacts:
         engine.DAEMON_JSON,
         record.QUESTION,
         record.MOVING,
+        record.REJOINING,
         DROP_IN_FOLDER,
         STORE_CONFIG,
         boot_unit.QUESTION,
@@ -174,6 +177,7 @@ def look_at_host(reader: Reader) -> HostFacts:
             service=answers[store_service.QUESTION],
             notes=answers[declared_networks.QUESTION],
             moving=answers[record.MOVING],
+            rejoining=answers[record.REJOINING],
             node_certificate=answers[certificate.QUESTION],
             peers=answers[peers.QUESTION],
             tunnel=answers[tunnel.QUESTION],

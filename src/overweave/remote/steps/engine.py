@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
 from overweave.core.model import Archive
 
@@ -14,11 +15,17 @@ from .base import HostStep
 class RestartEngine(HostStep):
     """Reload systemd and restart the engine. The running containers in ``stops`` stop with it and start again
     after that, except for those that this ``deletes``. ``same``: the engine's configuration does not change,
-    so an undo only has to start the containers."""
+    so an undo only has to start the containers.
+
+    ``former`` is its address in the gossip if it gets another one. It then stays down until the engines in
+    ``peers``, which has their addresses by host, have forgotten it.
+    """
 
     stops: tuple[str, ...] = ()
     same: bool = False
     deletes: tuple[str, ...] = ()
+    former: str = ""
+    peers: Mapping[str, str] = field(default_factory=dict, repr=False, hash=False)
 
     def __str__(self) -> str:
         return "restart the engine" + _list_containers(self.stops, self.deletes)

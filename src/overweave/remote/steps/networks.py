@@ -49,6 +49,18 @@ class RemoveNetwork(HostStep):
 
 
 @dataclass(frozen=True)
+class ReconnectContainer(HostStep):
+    """Connect a container to a network that it has lost, with the ``settings`` that it had there."""
+
+    container: str
+    network: str
+    settings: Mapping[str, Any] = field(repr=False)
+
+    def __str__(self) -> str:
+        return f"connect {self.container} to {self.network} again"
+
+
+@dataclass(frozen=True)
 class LeaveNetwork(HostStep):
     """Disconnect a container, running or not, for good. ``network`` is an id."""
 
@@ -171,6 +183,7 @@ class RejoinNetwork(HostStep):
 NetworkStep = (
     CreateNetwork
     | RemoveNetwork
+    | ReconnectContainer
     | LeaveNetwork
     | ConnectContainer
     | MendRows

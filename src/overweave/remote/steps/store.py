@@ -142,6 +142,17 @@ class AddMember(HostStep):
 
 
 @dataclass(frozen=True)
+class MoveMember(HostStep):
+    """Tell a store in etcd the new address of the server on ``host``. ``via`` has a server that answers."""
+
+    via: str
+    address: str
+
+    def __str__(self) -> str:
+        return f"tell the store that its server moves to {self.address}"
+
+
+@dataclass(frozen=True)
 class RemoveMember(_ServerGoes):
     """Remove a server from a store in etcd by its ``id``. ``host`` has a server that stays."""
 
@@ -283,6 +294,7 @@ StoreStep = (
     | RetireServer
     | RemovePeer
     | AddMember
+    | MoveMember
     | RemoveMember
     | ForgetQuorum
     | RecoverQuorum

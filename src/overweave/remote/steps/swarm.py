@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import ClassVar
 
 from overweave.core.command import Secret
+from overweave.core.printable import one_line
 
-from .base import HostStep
+from .base import HostStep, some
 
 
 @dataclass(frozen=True)
@@ -58,6 +60,17 @@ class ChangeRole(HostStep):
 
     def __str__(self) -> str:
         return f"make {self.name} a {'manager' if self.manager else 'worker'} of the swarm"
+
+
+@dataclass(frozen=True)
+class LabelNode(HostStep):
+    """Give the node of ``host`` these labels. ``via`` is a manager's host."""
+
+    via: str
+    labels: Mapping[str, str]
+
+    def __str__(self) -> str:
+        return f"label its node: {some(one_line(key, 60) for key in self.labels)}"
 
 
 @dataclass(frozen=True)
@@ -146,6 +159,7 @@ SwarmStep = (
     | ResizeIngress
     | JoinSwarm
     | ChangeRole
+    | LabelNode
     | LeaveSwarm
     | RemoveNode
     | TakeOverSwarm

@@ -86,10 +86,7 @@ ENDS = (
     "`docker swarm leave --force` ends that swarm, with its services, networks, secrets and configs; then "
     "`fab deploy-overlay` begins another"
 )
-ANEW = (
-    "`docker swarm leave --force || docker swarm leave --force` there, then `fab deploy-overlay` lets it "
-    "join again"
-)
+ANEW = "`fab replace-address host2` lets it leave and join again, with its containers"
 
 
 def moved(made, name, address):

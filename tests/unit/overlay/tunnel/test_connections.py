@@ -149,16 +149,33 @@ def test_a_reinstalled_host_is_known_by_its_new_key():
 def test_the_others_forget_a_host_that_leaves():
     site = deployed(inventory_of(3, **WANTED))
     steps = leave(site.facts(), "host3", "10.255.255.3").steps
-    assert [str(step) for step in steps] == ["remove the encrypted tunnel", "connect the tunnels of 2 hosts"]
-    assert known(steps[1]) == {"host1": "host2!", "host2": "host1"}
+    assert [str(step) for step in steps] == ["connect the tunnels of 2 hosts", "remove the encrypted tunnel"]
+    assert known(steps[0]) == {"host1": "host2!", "host2": "host1"}
     assert not forget(site.facts(), "10.255.255.9")
 
 
 def test_a_host_through_which_others_go_can_not_leave():
     site = site_of(3)
     carry_out(site, "host2", "host3")
-    with pytest.raises(Refused, match=r"^host2 reaches 10\.255\.255\.3 only through host1\n"):
+    with pytest.raises(Refused, match=r"^host2 reaches host3 only through host1\n"):
         leave(site.facts(), "host1", "10.255.255.1")
+
+
+def test_another_host_passes_on_what_a_leaving_one_did():
+    site = site_of(4)
+    carry_out(site, "host3", "host4")
+    relay, connect, _ = leave(site.facts(), "host1", "10.255.255.1").steps
+    assert (relay.host, "relays=yes" in "".join(relay.files.values())) == ("host2", True)
+    assert str(connect) == "connect the tunnels of 3 hosts; host3 and host4 go through host2"
+    assert known(connect) == {"host2": "host3? host4?", "host3": "host2!+", "host4": "host2!+"}
+
+
+def test_nobody_passes_on_packets_for_a_host_that_has_left():
+    site = site_of(3)
+    carry_out(site, "host2", "host3")
+    relay, connect, _ = leave(site.facts(), "host3", "10.255.255.3").steps
+    assert (relay.host, "relays=yes" in "".join(relay.files.values())) == ("host1", False)
+    assert known(connect) == {"host1": "host2?", "host2": "host1!"}
 
 
 @pytest.mark.parametrize("called", ["host3", "10.0.0.13", "10.255.255.3"])

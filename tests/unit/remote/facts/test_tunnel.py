@@ -96,7 +96,7 @@ def test_the_files_the_unit_and_the_packages_are_read():
     ],
 )
 def test_wireguard_needs_its_tools_and_the_kernel_or_a_program(words, tools, complete):
-    found = parse_tunnel(answers(QUERIES, {"command -v wg": words})).tools
+    found = parse_tunnel(answers(QUERIES, {"command -v nft": words})).tools
     assert (found, found.complete) == (tools, complete)
 
 

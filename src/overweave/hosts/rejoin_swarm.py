@@ -1,0 +1,201 @@
+"""Leads a node out of its swarm and back in: only so does it get another address. Pure.
+
+The host's note says what it had. So each phase sees what is left to do, wherever an earlier run stopped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from functools import cached_property
+
+from overweave.core.errors import Refused, refuse
+from overweave.overlay import address_unit, anchor, boot_unit
+from overweave.overlay.addresses import addresses
+from overweave.overlay.phases import make_plan_of
+from overweave.overlay.preflight import swarm_nodes
+from overweave.overlay.swarm_mode.nodes import hosts_by_node, member_of
+from overweave.overlay.swarm_mode.phases import PORT, remove_node
+from overweave.overlay.tunnel.move import update_routes
+from overweave.overlay.tunnel.phases import install
+from overweave.remote.facts.before import REJOIN
+from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.swarm.nodes import Member, Node
+from overweave.remote.facts.swarm.rejoin import Rejoin, Seats
+from overweave.remote.steps import (
+    ChangeRole,
+    JoinSwarm,
+    LabelNode,
+    LeaveSwarm,
+    Plan,
+    ReconnectContainer,
+    RemoveContainer,
+    RemoveFile,
+    RunContainer,
+    Stage,
+    Step,
+    WriteFile,
+    some,
+)
+
+WHY = "a node keeps the address with which it joined"
+
+
+def rejoin(facts: FleetFacts, name: str, note: Rejoin) -> Plan:
+    phases = (write_note, hand_over, leave, remove_old_node, change_tunnel, join, reconnect, finish)
+    return make_plan_of(phases, Turn(facts, name, note))
+
+
+def as_left(facts: FleetFacts, name: str) -> FleetFacts:
+    """The facts as if a host was in no swarm: it gets the address that a new one would."""
+    host = facts.hosts[name]
+    assert isinstance(host.engine, Engine)
+    left = replace(host, engine=replace(host.engine, member=Member()))
+    return replace(facts, hosts={**facts.hosts, name: left})
+
+
+def new_address(facts: FleetFacts, name: str) -> str:
+    """Raises `Refused` if it is not clear."""
+    advertise, refused = addresses(as_left(facts, name))
+    refuse(refused)
+    return advertise[name].address
+
+
+def make_note(facts: FleetFacts, name: str, seats: Seats) -> Rejoin:
+    """Raises `Refused` unless the swarm keeps its leader without the host, and takes its containers back."""
+    node = facts.node(name)
+    if node is None or facts.swarm is None:
+        raise Refused("it is no node of this swarm", host=name, hint="`fab deploy-overlay` lets it join")
+    refuse(swarm_nodes.refused(facts, (name,)))
+    others = [n for n in facts.swarm.nodes.values() if n.manager and n.id != node.id]
+    if node.manager and others and 2 * sum(other.ready for other in others) <= len(others):
+        raise Refused(
+            "the other managers have no majority without it",
+            host=name,
+            hint="bring back those that are down, or remove them: `fab remove-host NAME --dead`",
+        )
+    stand_in = "" if others else _stand_in(facts, name)
+    return Rejoin(node.id, bool(node.manager), node.spec.get("Labels") or {}, stand_in, seats)
+
+
+def _stand_in(facts: FleetFacts, name: str) -> str:
+    """A worker that can take the swarm's state from its only manager."""
+    assert facts.swarm is not None
+    host, old = facts.hosts[name], member_of(facts.hosts[name]).address
+    workers = [node.id for other in facts.fleet.names if other != name and (node := facts.node(other))]
+    down = [node.name for node in facts.swarm.nodes.values() if not node.ready]
+    if not host.interfaces.holding(old):
+        why, hint = f"the nodes look for it at {old}", "give it that address again beside its new one"
+    elif down:
+        why, hint = f"{some(down)} would not learn where it is", "bring these nodes back, or remove them"
+    elif not workers:
+        why, hint = "no other node was named that could take over meanwhile", "name all hosts of the swarm"
+    else:
+        return workers[0]
+    raise Refused(f"it is the only manager, and {why}", host=name, hint=f"{hint}; then try again")
+
+
+@dataclass(frozen=True)
+class Turn:
+    facts: FleetFacts
+    name: str
+    note: Rejoin
+
+    @property
+    def host(self) -> HostFacts:
+        return self.facts.hosts[self.name]
+
+    @property
+    def has_left(self) -> bool:
+        return member_of(self.host).node != self.note.node
+
+    @cached_property
+    def address(self) -> str:
+        return new_address(self.facts, self.name)
+
+    @cached_property
+    def via(self) -> str:
+        """The host that manages the swarm meanwhile. Raises `Refused` if none was named."""
+        stand_in = hosts_by_node(self.facts).get(self.note.stand_in)
+        if via := stand_in or self.facts.manager(self.facts.fleet.names, besides=self.name):
+            return via
+        raise Refused("no other manager was named", host=self.name, hint="name all hosts of the swarm")
+
+    def node(self, id_: str) -> Node | None:
+        return self.facts.swarm.nodes.get(id_) if self.facts.swarm else None
+
+
+def write_note(turn: Turn) -> Stage:
+    """Note on the host what it has in the swarm."""
+    write = WriteFile(turn.name, "a run that is interrupted goes on from it", REJOIN, turn.note.text())
+    return Stage("note", () if turn.host.rejoining else (write,))
+
+
+def hand_over(turn: Turn) -> Iterator[Stage]:
+    """Let others manage the swarm. A manager that just left would still count for the majority."""
+    if (stand_in := turn.node(turn.note.stand_in)) and not stand_in.manager:
+        why = "the swarm needs a manager meanwhile"
+        yield Stage("stand-in", (ChangeRole(turn.name, why, stand_in.id, turn.via, True),))
+    if (old := turn.node(turn.note.node)) and old.manager:
+        yield Stage("fewer managers", (ChangeRole(turn.via, WHY, old.id, turn.name, False),))
+
+
+def leave(turn: Turn) -> Stage:
+    """Leave the swarm. The engine takes its containers off the swarm's networks, and lets them run."""
+    return Stage("leave", () if turn.has_left else (LeaveSwarm(turn.name, WHY),))
+
+
+def remove_old_node(turn: Turn) -> Stage:
+    """Remove the node that the host was, which frees the addresses of its containers."""
+    old = turn.node(turn.note.node)
+    return Stage("old node", tuple(remove_node(replace(old, manager=""), turn.via)) if old else ())
+
+
+def change_tunnel(turn: Turn) -> tuple[Stage, ...]:
+    """Let the new address through the tunnel, if there is one."""
+    return install(turn.facts).stages + update_routes(turn.facts).stages
+
+
+def join(turn: Turn) -> Stage:
+    """Join with the new address, in the role and with the labels of before."""
+    name, note, manager = turn.name, turn.note, member_of(turn.facts.hosts[turn.via])
+    steps: list[Step] = [
+        *boot_unit.install(name, turn.host.boot, turn.address, {}),
+        *address_unit.update(turn.facts.fleet.host(name), turn.host.address_unit),
+    ]
+    if not (turn.has_left and member_of(turn.host).there):
+        listed = tuple(remote for remote in manager.remotes if remote.startswith(f"{manager.address}:"))
+        remotes = listed or (f"{manager.address}:{PORT}",)
+        steps.append(
+            JoinSwarm(name, "that is its address now", turn.address, turn.via, remotes, note.manager)
+        )
+    if note.labels:
+        steps.append(LabelNode(name, "services may be placed by them", turn.via, note.labels))
+    return Stage("join", tuple(steps))
+
+
+def reconnect(turn: Turn) -> Stage:
+    """Connect the users' containers first, while their addresses are free, and then run a new anchor."""
+    name, fleet = turn.name, turn.facts.fleet
+    steps: list[Step] = [
+        ReconnectContainer(name, "it was there before", container, network, settings)
+        for container, seats in turn.note.seats.items()
+        for network, settings in seats.items()
+    ]
+    why = "it keeps the host in the overlay"
+    steps += [
+        RemoveContainer(name, "it has lost its network", c.name)
+        for c in anchor.existing_anchors(fleet, turn.host.engine)
+    ]
+    return Stage(
+        "containers", (*steps, RunContainer(name, why, anchor.name(fleet, name), anchor.spec(fleet)))
+    )
+
+
+def finish(turn: Turn) -> Stage:
+    """Make the stand-in a worker again, and remove the note."""
+    name, stand_in = turn.name, turn.note.stand_in
+    demote = [ChangeRole(name, "it was one before", stand_in, turn.via, False)] if stand_in else []
+    return Stage("end", (*demote, RemoveFile(name, "the host is back", REJOIN)))

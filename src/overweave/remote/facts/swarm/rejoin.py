@@ -1,0 +1,66 @@
+"""What a host has in its swarm that it loses when it leaves. It has a note of that until it is back."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from overweave.core.command import query_file
+from overweave.core.errors import Refused
+from overweave.core.printable import one_line
+from overweave.core.protocols import Reader
+from overweave.remote.facts.before import REJOIN
+from overweave.remote.facts.engine import NOBODYS, Engine
+from overweave.remote.facts.parsing import NONSENSE, reading_answer, text
+
+from .migration import parse_container
+
+Seats = Mapping[str, Mapping[str, Mapping[str, Any]]]
+"""The settings of ``EndpointConfig``, by container and network."""
+
+
+@dataclass(frozen=True)
+class Rejoin:
+    """``node`` is the id that the host had, with its ``labels``. ``stand_in`` is the id of a worker that
+    manages the swarm meanwhile, "" if others do."""
+
+    node: str
+    manager: bool
+    labels: Mapping[str, str]
+    stand_in: str
+    seats: Seats
+
+    def text(self) -> str:
+        return json.dumps(asdict(self), indent=1, sort_keys=True)
+
+
+def read_note(reader: Reader) -> Rejoin:
+    """Raises `Refused` if the note makes no sense."""
+    (result,) = reader.ask(query_file('cat "$1"', REJOIN))
+    try:
+        raw = json.loads(result.stdout)
+        seats = {text(c): {text(n): dict(s) for n, s in on.items()} for c, on in raw["seats"].items()}
+        return Rejoin(
+            text(raw["node"]), raw["manager"] is True, dict(raw["labels"]), text(raw["stand_in"]), seats
+        )
+    except NONSENSE as e:
+        raise Refused(
+            f"{REJOIN} can't be read: {type(e).__name__}: {one_line(e, 200)}",
+            host=reader.host.name,
+            hint="remove it, run `fab deploy-overlay`, and connect the host's containers again by hand",
+        ) from e
+
+
+def look_at_seats(reader: Reader, engine: Engine) -> Seats:
+    """How the users' running containers are on the swarm's networks. Stopped ones find them again by name."""
+    networks = {network.name for network in engine.networks if network.scope == "swarm"}
+    users = (c for c in engine.containers if (c.running or c.paused) and not NOBODYS & c.labels.keys())
+    with reading_answer("the engine's answer about its containers can't be read", "`docker inspect`"):
+        wired = [
+            parse_container(reader.engine.container(c.name), networks)
+            for c in users
+            if networks & {*c.networks}
+        ]
+    return {one.name: {network: seat.settings for network, seat in one.seats.items()} for one in wired}
