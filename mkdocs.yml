@@ -51,6 +51,7 @@ nav:
       - A store in etcd: etcd.md
       - What carries an overlay: backends.md
       - The overlay of a swarm: swarm.md
+      - Versions of Docker with known faults: advisories.md
       - An encrypted overlay between any hosts: tunnel.md
       - From a cluster store to a swarm: migrate.md
   - Before you choose it:

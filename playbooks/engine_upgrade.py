@@ -6,7 +6,8 @@ When: Docker needs another version, and containers on the other hosts must not n
 Before: choose the version, as in `--to 20.10.24`. Docker 22.06 and later has no cluster store: run `fab
 runbook.leave-cluster-store` first. Choose a command that installs it as root and asks nothing: `--by
 'DEBIAN_FRONTEND=noninteractive apt-get install -y docker.io=20.10.24+dfsg1-1'`. Try the command on a host
-without containers. `fab backends` shows the current versions.
+without containers. `fab backends` shows the current versions. With `--dry-run`, the runbook names the known
+faults and changes that the new one brings.
 
 What it does: proves the overlay. Then, for each host with another version (those with a server of the store,
 or a manager of the swarm, last): asks, runs the command, restarts the engine if the command did not, checks

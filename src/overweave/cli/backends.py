@@ -7,6 +7,7 @@ from overweave.core.errors import Refused
 from overweave.overlay import backend
 from overweave.overlay.backend import Abilities
 from overweave.overlay.look import look
+from overweave.overlay.preflight import advisories
 from overweave.overlay.preflight.engine_settings import FORBIDDING_SWARM
 
 from . import session as run
@@ -24,14 +25,14 @@ def backends(
     Show which backends each host supports.
 
     A cluster store in Consul or etcd needs Docker up to 20.10, built with support for it. The engines' own
-    swarm needs Docker 1.13 or later. Also shows what a deployment would choose. Exit code 4 if no backend
-    fits all hosts.
+    swarm needs Docker 1.13 or later. Also shows what a deployment would choose, and known faults of the
+    engines' versions. Exit code 4 if no backend fits all hosts.
 
     Example: fab backends -H host1,host2
     """
     with run.session(c, **hosts, goes_on=True) as session:
         facts = session.look(lambda: look(session))
-        abilities = backend.abilities(session.fleet, facts.hosts)
+        abilities = backend.abilities(session.fleet, facts.hosts, advisories.engines(facts))
         run.show(text.backends(abilities), data.backends(abilities), json, session.not_asked)
         if not abilities.fits:
             raise _refused(abilities)

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 
 from invoke.exceptions import Exit
+from rich.text import Text
 
 from overweave.cli.report import matrix as matrix_text
 from overweave.cli.report import text
+from overweave.core.findings import Severity
 from overweave.overlay import changes, rolling_restart
 from overweave.overlay.look import look
+from overweave.overlay.look_closer import look_at_machines
+from overweave.overlay.preflight import advisories
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
@@ -54,9 +59,14 @@ def upgrade_engines(
         if not plans:
             text.console().print(f"nothing to do: all engines are Docker {to}")
             return
+        known = advisories.of_upgrade(replace(facts, machines=look_at_machines(session, facts)), to)
+        for finding in known:
+            text.console().print(Text(finding.line))
         if dry_run:
             show(plans, session)
             return
+        if any(finding.severity is not Severity.NOTE for finding in known):
+            run.confirm(f"Docker {to} brings the changes and faults above.", yes=yes)
         matrix = changes.proven(session, facts)
         if matrix.failed:
             text.console().print(matrix_text.matrix(matrix, text.width()))

@@ -6,10 +6,11 @@ If no backend fits all hosts, the choice is the best store, and preflight names 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
+from overweave.core.findings import Finding
 from overweave.core.model import AUTO, CONSUL, IMAGES, SWARM, TITLES, Fleet
 from overweave.overlay.cluster_store import placement
 from overweave.overlay.preflight.engine_settings import forbidding_swarm
@@ -77,12 +78,13 @@ def no_swarm(host: HostFacts, engine: Engine) -> str:
 @dataclass(frozen=True)
 class Ability:
     """The backends of one host's engine: ``cannot`` has the reason for each that does not work, ``uses`` is
-    the one in use, "" for none."""
+    the one in use, "" for none. ``advisories`` has the sources of known faults that harm the overlay."""
 
     host: str
     engine: str
     cannot: Mapping[str, str]
     uses: str
+    advisories: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -99,10 +101,15 @@ class Abilities:
         return not any(self.chosen in host.cannot for host in self.hosts)
 
 
-def abilities(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Abilities:
-    """The backends that each host can use, whatever the inventory wants."""
+def abilities(fleet: Fleet, hosts: Mapping[str, HostFacts], known: Sequence[Finding] = ()) -> Abilities:
+    """The backends that each host can use, whatever the inventory wants. ``known``: their advisories."""
     chosen, why = choose_backend(fleet, hosts)
-    return Abilities(tuple(_ability(hosts[name]) for name in fleet.names), chosen, why)
+    sources = {
+        name: tuple(finding.matters for finding in known if finding.host == name) for name in fleet.names
+    }
+    return Abilities(
+        tuple(replace(_ability(hosts[n]), advisories=sources[n]) for n in fleet.names), chosen, why
+    )
 
 
 def _ability(host: HostFacts) -> Ability:

@@ -56,6 +56,15 @@ def look_closer(session: Session, facts: FleetFacts) -> FleetFacts:
     return replace(facts, machines=all_machines(), pairs=measured, remembered=remember(session, facts))
 
 
+def look_at_machines(session: Session, facts: FleetFacts) -> dict[str, machine.Machine]:
+    """The kernels, firewalls and disks of all hosts. No packet is sent between them."""
+    return each(
+        session.fleet.names,
+        lambda name: machine.look_at_machine(session.hosts[name], facts.hosts[name], clock=session.clock),
+        cancel=session.cancel,
+    ).all()
+
+
 def measure_paths(
     session: Session, facts: FleetFacts, *, mtu: int, meanwhile: Callable[[str], None] = lambda host: None
 ) -> PairFacts:

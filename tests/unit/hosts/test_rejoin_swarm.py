@@ -10,7 +10,14 @@ from tests.golden.test_plans import deployed
 
 from overweave.core.errors import Refused
 from overweave.hosts.rejoin_swarm import make_note, rejoin
-from overweave.remote.steps import InstallUnit, RemoveContainer, RemoveFile, RemoveNode, RunContainer, WriteFile
+from overweave.remote.steps import (
+    InstallUnit,
+    RemoveContainer,
+    RemoveFile,
+    RemoveNode,
+    RunContainer,
+    WriteFile,
+)
 
 AROUND = (InstallUnit, RemoveContainer, RemoveFile, RemoveNode, RunContainer, WriteFile)
 

@@ -170,7 +170,8 @@ def _counted(hosts: Sequence[str], findings: Sequence[Finding], seconds: float) 
 def backends(result: Abilities) -> RenderableType:
     """One row per host, one column per backend, and what a deployment would choose."""
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
-    for column in ("host", "engine", CONSUL, ETCD, SWARM, "uses"):
+    advised = ["advisories"] if any(host.advisories for host in result.hosts) else []
+    for column in ("host", "engine", CONSUL, ETCD, SWARM, "uses", *advised):
         table.add_column(column)
     for host in result.hosts:
         can = [
@@ -179,7 +180,10 @@ def backends(result: Abilities) -> RenderableType:
             else Text("yes", style="green")
             for name in (CONSUL, ETCD, SWARM)
         ]
-        table.add_row(Text(host.host, style="bold"), one_line(host.engine, 40), *can, host.uses or "-")
+        known = [Text(", ".join(host.advisories) or "-", style="yellow")] if advised else []
+        table.add_row(
+            Text(host.host, style="bold"), one_line(host.engine, 40), *can, host.uses or "-", *known
+        )
     return Group(table, Text(f"auto: {result.chosen}, for {result.why}"))
 
 

@@ -13,7 +13,7 @@ from overweave.core.declared_networks import BRIDGE, MACVLAN, ON_PARENT, WantedN
 from overweave.core.findings import Finding, error, warning
 from overweave.core.names import SWARM_NAMES, fits_swarm
 from overweave.overlay.free_subnets import free_bridge_subnet
-from overweave.overlay.preflight import encryption
+from overweave.overlay.preflight import advisories
 from overweave.overlay.reachable import common
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -37,7 +37,7 @@ def findings(facts: FleetFacts, parents: Mapping[str, Parents]) -> list[Finding]
     all_findings: list[Finding] = []
     of_all = common(facts)
     if any(network.encrypted for network in facts.fleet.networks or ()):
-        all_findings += encryption.of_encrypted(facts)
+        all_findings += advisories.of_encrypted(facts)
     for network in facts.fleet.networks or ():
         hosts = [name for name in network.hosts if name in facts.fleet.names]
         if network.driver in ON_PARENT:

@@ -13,8 +13,9 @@ from overweave.core.protocols import Clock
 from overweave.core.waiting import wait_until
 from overweave.overlay.addresses import addresses
 from overweave.overlay.look import look
+from overweave.overlay.look_closer import look_at_machines
 from overweave.overlay.session import Session
-from overweave.remote.facts import live, machine
+from overweave.remote.facts import live
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.store import records as store_records
@@ -37,13 +38,7 @@ def examine(session: Session) -> tuple[Checkup, Live]:
     started = session.clock.monotonic()
     live = look_at_all(session)
     # Kernels, firewalls and disks don't change from one look to the next.
-    machines = each(
-        session.fleet.names,
-        lambda name: machine.look_at_machine(
-            session.hosts[name], live.facts.hosts[name], clock=session.clock
-        ),
-        cancel=session.cancel,
-    ).all()
+    machines = look_at_machines(session, live.facts)
     live = replace(live, facts=replace(live.facts, machines=machines))
 
     def again() -> list[Fault]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from overweave.core.findings import Severity
 from overweave.overlay.preflight import (
     addresses,
+    advisories,
     docker_config,
-    encryption,
     exposed,
     firewall,
     identity,
@@ -26,6 +26,7 @@ from .places import Places
 OF_ALL: tuple[Check, ...] = (
     identity.host_names,
     addresses.nat,
+    advisories.engines,
     kernel.links,
     kernel.encryption,
     kernel.settings,
@@ -43,7 +44,6 @@ OF_A_STORE: tuple[Check, ...] = (docker_config.configurations,)
 OF_A_SWARM: tuple[Check, ...] = (
     swarm.engine_support,
     swarm.new_settings,
-    encryption.engines,
     swarm_nodes.known_by,
 )
 TOLD = frozenset({"engine.installed"})

@@ -9,9 +9,9 @@ from overweave.remote.facts.fleet import FleetFacts
 
 from . import (
     addresses,
+    advisories,
     covered,
     docker_config,
-    encryption,
     engine,
     exposed,
     external_store,
@@ -72,6 +72,7 @@ CHECKS: tuple[Check, ...] = (
     identity.engine_ids,
     systemd.engine_condition,
     systemd.service_condition,
+    advisories.engines,
     kernel.links,
     kernel.encryption,
     kernel.settings,
@@ -118,7 +119,6 @@ OF_A_SWARM: tuple[Check, ...] = (
     swarm.new_settings,
     swarm.membership,
     swarm.network_name,
-    encryption.engines,
     swarm_nodes.known_by,
     swarm_nodes.availability,
 )

@@ -100,7 +100,9 @@ def test_a_new_host_of_a_fleet_that_has_moved_keeps_its_address_too():
 def test_lost_routes_are_written_again():
     site = moved()
     change(site, "host2", routed=False)
-    assert [str(s) for s in plan_deployment(site.facts()).steps] == ["send the overlay of host2 through the tunnel"]
+    assert [str(s) for s in plan_deployment(site.facts()).steps] == [
+        "send the overlay of host2 through the tunnel"
+    ]
 
 
 def test_packets_that_are_split_are_told_until_the_network_is_smaller():

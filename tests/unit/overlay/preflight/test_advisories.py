@@ -1,13 +1,18 @@
-"""Engines whose encryption can't be trusted, by version."""
+"""Known faults of the engines' versions, and what an upgrade brings."""
 
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from tests.golden.site import Site, inventory_of
+from tests.unit.cli.report.test_backends import shown
 
-from overweave.overlay.preflight.encryption import ADVISORIES, engines
+from overweave.core.render import script
+from overweave.overlay.backend import abilities
+from overweave.overlay.preflight.advisories import CONDITIONS, UPGRADE, engines, of_upgrade, table
+from overweave.overlay.preflight.checks import findings
 from overweave.remote.firewall.iptables import parse_iptables
 from overweave.remote.firewall.rules import Tool
 
@@ -77,6 +82,43 @@ def test_users_of_a_host_are_a_note():
 
 
 def test_each_has_its_words():
-    for advisory in ADVISORIES:
-        assert advisory.fix.startswith("upgrade ")
+    for advisory in table():
+        assert advisory.where <= CONDITIONS.keys()
+        assert UPGRADE in advisory.where or advisory.fix.startswith("upgrade ")
         assert all(first < mended for first, mended in advisory.versions)
+
+
+def swarm_of(*versions):
+    site = Site(inventory_of(len(versions), backend="swarm", store={}))
+    for box, version in zip(site.boxes.values(), versions, strict=True):
+        box.version = version
+    return site.facts()
+
+
+def test_an_engine_that_breaks_any_overlay_is_told_by_preflight_and_in_a_column():
+    facts = swarm_of("28.1.1", "28.2.2", "28.3.0")
+    (finding,) = (f for f in findings(facts) if f.check == "engine.advisory")
+    assert (finding.host, finding.severity) == ("host2", "warning")
+    rows = shown(abilities(facts.fleet, facts.hosts, engines(facts)), 200).splitlines()[:4]
+    assert [row.split()[-1] for row in rows] == ["advisories", "-", "moby/moby#50232", "-"]
+
+
+@pytest.mark.parametrize(
+    ("now", "to", "told"),
+    [
+        ("26.1.5", "27", []),
+        ("26.1.5", "28.5.2", ["28.5.2 drops"]),
+        ("28.1.1", "28.2", ["28.2 loses"]),
+        ("28.2.2", "28.3", []),
+        ("28.5.2", "29.0.1", ["29.0.1 refuses", "29.0.1 keeps", "29.0.1 can't"]),
+        ("28.5.2", "29", ["29, in", "29 refuses", "29 keeps", "29 can't"]),
+    ],
+)
+def test_an_upgrade_tells_only_what_it_brings(now, to, told):
+    assert [" ".join(f.seen.split()[1:3]) for f in of_upgrade(swarm_of(now, now), to)] == told
+
+
+def test_the_page_has_every_line():
+    page = (Path(__file__).parents[4] / "docs/advisories.md").read_text()
+    lines = [line for line in script("advisories.txt").splitlines() if not line.startswith("#")]
+    assert [line for line in lines if f"| {line} |" not in page] == []

@@ -1,0 +1,123 @@
+"""Known faults of the engines' versions, and what an upgrade changes. The table is templates/advisories.txt."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import cache
+
+from overweave.core.engine_versions import version
+from overweave.core.findings import Finding, Severity
+from overweave.core.model import ENCRYPTED, VXLAN_PORT
+from overweave.core.render import script
+from overweave.overlay.addresses import vxlan_port
+from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.firewall.remedy import OF_FIREWALLD
+
+Version = tuple[int, ...]
+UPGRADE = "upgrade"
+LATEST = (sys.maxsize,)
+
+
+@dataclass(frozen=True)
+class Advisory:
+    """``versions`` are ranges: the first that has it, and the first without. It does harm only ``where`` all
+    of some `CONDITIONS` hold. ``seen`` continues "Docker 1.2.3 …"."""
+
+    versions: tuple[tuple[Version, Version], ...]
+    where: frozenset[str]
+    severity: Severity
+    seen: str
+    sources: str
+    fix: str
+
+    def covers(self, engine: Version) -> bool:
+        return bool(engine) and any(first <= engine < mended for first, mended in self.versions)
+
+    def may_cover(self, begin: Version) -> bool:
+        """Whether it covers any version that begins so."""
+        return any(first <= begin + LATEST and (*begin, 0, 0)[:3] < mended for first, mended in self.versions)
+
+    def harms(self, facts: FleetFacts, host: str, given: str = "") -> bool:
+        """``given`` is a condition that is taken to hold."""
+        return all(CONDITIONS[condition](facts, host, self) for condition in self.where - {given})
+
+    def finding(self, engine: str, host: str = "") -> Finding:
+        check = "engine.encryption" if ENCRYPTED in self.where else "engine.advisory"
+        return Finding(check, self.severity, f"Docker {engine} {self.seen}", self.sources, self.fix, host)
+
+
+def _beside_others(facts: FleetFacts, host: str, advisory: Advisory) -> bool:
+    return any(not advisory.covers(version(engine.version)) for _, engine in _engines(facts))
+
+
+def _under_firewalld(facts: FleetFacts, host: str, advisory: Advisory) -> bool:
+    """Whether firewalld removes the rules of others when it reloads. It does so with iptables, and up to 1.x
+    also with nftables."""
+    machine = facts.machines.get(host)
+    tables = machine.firewall.tables if machine else ()
+    chains = [name for table in tables for name in table.chains]
+    return "filter_INPUT_ZONES" in chains or any(map(OF_FIREWALLD.fullmatch, chains))
+
+
+CONDITIONS: Mapping[str, Callable[[FleetFacts, str, Advisory], bool]] = {
+    "swarm": lambda facts, *_: facts.fleet.in_swarm,
+    "store": lambda facts, *_: not facts.fleet.in_swarm,
+    ENCRYPTED: lambda facts, *_: facts.fleet.in_swarm and ENCRYPTED in facts.fleet.network.options,
+    "mixed": _beside_others,
+    "port": lambda facts, *_: vxlan_port(facts) != VXLAN_PORT,
+    "firewalld": _under_firewalld,
+    UPGRADE: lambda *_: False,
+}
+
+
+@cache
+def table() -> tuple[Advisory, ...]:
+    lines = script("advisories.txt").splitlines()
+    return tuple(_parse(line) for line in lines if line.strip() and not line.startswith("#"))
+
+
+def _parse(line: str) -> Advisory:
+    versions, where, severity, seen, sources, fix = (cell.strip() for cell in line.split("|"))
+    ends = (word.split("..") for word in versions.split())
+    ranges = tuple((version(first), version(mended) or LATEST) for first, mended in ends)
+    return Advisory(ranges, frozenset(where.split()), Severity(severity), seen, sources, fix)
+
+
+def engines(facts: FleetFacts) -> list[Finding]:
+    """What is known to harm this fleet's overlay."""
+    return _of_engines(facts, "")
+
+
+def of_encrypted(facts: FleetFacts) -> list[Finding]:
+    """What would harm an encrypted network on these hosts."""
+    return _of_engines(facts, ENCRYPTED)
+
+
+def _of_engines(facts: FleetFacts, given: str) -> list[Finding]:
+    return [
+        advisory.finding(engine.version, name)
+        for advisory in table()
+        if not given or given in advisory.where
+        for name, engine in _engines(facts)
+        if advisory.covers(version(engine.version)) and advisory.harms(facts, name, given)
+    ]
+
+
+def of_upgrade(facts: FleetFacts, to: str) -> list[Finding]:
+    """What some host would get with a version, and does not have now. The end of ``to`` may be left out."""
+    wanted = version(to)
+    findings = []
+    for advisory in table():
+        new = (name for name, engine in _engines(facts) if not advisory.covers(version(engine.version)))
+        if advisory.may_cover(wanted) and any(advisory.harms(facts, name, UPGRADE) for name in new):
+            is_sure = advisory.covers((*wanted, 0, 0)[:3]) and advisory.covers(wanted + LATEST)
+            findings.append(advisory.finding(to if is_sure else f"{to}, in some releases,"))
+    return findings
+
+
+def _engines(facts: FleetFacts) -> Iterator[tuple[str, Engine]]:
+    hosts = ((name, facts.hosts[name].engine) for name in facts.fleet.names)
+    return ((name, engine) for name, engine in hosts if isinstance(engine, Engine))
