@@ -9,11 +9,13 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from overweave.lab.recipe import DEFAULT, RECIPES
+
 from . import bed, deployments, inventories, process, soak
 from .deployments import AGAIN, DEPLOY, PROOF, Series
 from .picture import Line, draw
 from .targets import targets
-from .tools import ANSIBLE, FAB, OVERWEAVE, ROOT, TOOLS, ansible_folder
+from .tools import ANSIBLE, ENCRYPTED, FAB, OVERWEAVE, ROOT, TOOLS, ansible_folder
 
 CURVE = "3,10,25,50"
 PICTURE = ROOT / "docs/speed.svg"
@@ -38,8 +40,8 @@ def numbers(text: str) -> tuple[int, ...]:
 def chosen(text: str) -> tuple[str, ...]:
     """Tools by name. Raises `argparse.ArgumentTypeError`."""
     found = tuple(text.split(","))
-    if not set(found) <= set(TOOLS):
-        raise argparse.ArgumentTypeError(f"'{text}': there are {', '.join(TOOLS)}")
+    if not set(found) <= {*TOOLS, ENCRYPTED}:
+        raise argparse.ArgumentTypeError(f"'{text}': there are {', '.join(TOOLS)}, {ENCRYPTED}")
     return found
 
 
@@ -49,7 +51,12 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
     )
     parser.add_argument("--hosts", type=numbers, help="in the lab, as in 3 or 3,25 (default: 3)")
     parser.add_argument("--runs", type=int, default=5, help="of each (default: 5)")
-    parser.add_argument("--tools", type=chosen, default=TOOLS, help=f"default: {','.join(TOOLS)}")
+    parser.add_argument(
+        "--tools", type=chosen, default=TOOLS, help=f"default: {','.join(TOOLS)}; also: {ENCRYPTED}"
+    )
+    parser.add_argument(
+        "--engine", choices=RECIPES, default=DEFAULT, help="of the hosts, for Overweave alone"
+    )
     parser.add_argument("--anchors", action="store_true", help="the others leave a container per host, too")
     parser.add_argument(
         "--soak", type=int, metavar="N", help="N clean deployments in a row: all must be green"
@@ -65,6 +72,10 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--subnet", default="10.98.0.0/24", help="of the lab (default: 10.98.0.0/24)")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the result there, too")
     wanted = parser.parse_args(words)
+    if wanted.engine != DEFAULT and (wanted.soak or not {*wanted.tools} <= {OVERWEAVE, ENCRYPTED}):
+        parser.error(
+            f"--engine needs --tools {OVERWEAVE} or {ENCRYPTED}, and no --soak: the others use Consul"
+        )
     if bed.is_taken():
         parser.error(f"a lab '{bed.NAME}' is up: `fab lab.down --name {bed.NAME}` first")
     return wanted
@@ -128,7 +139,13 @@ def _compare(wanted: argparse.Namespace) -> int:
 
 def _measure(wanted: argparse.Namespace, hosts: int, tools: Sequence[str]) -> Series:
     return deployments.measure(
-        hosts, runs=wanted.runs, tools=tools, subnet=wanted.subnet, anchors=wanted.anchors, tell=_tell
+        hosts,
+        runs=wanted.runs,
+        tools=tools,
+        subnet=wanted.subnet,
+        engine=wanted.engine,
+        anchors=wanted.anchors,
+        tell=_tell,
     )
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from overweave.core.model import Fleet
 from overweave.inventory import load
 from overweave.lab import Lab
+from overweave.lab.recipe import DEFAULT
 
 NAME = "bench"
 SETTLE = 3
@@ -17,9 +18,9 @@ SETTLE = 3
 
 
 @contextlib.contextmanager
-def hosts(count: int, subnet: str) -> Iterator[tuple[Fleet, Path]]:
+def hosts(count: int, subnet: str, engine: str = DEFAULT) -> Iterator[tuple[Fleet, Path]]:
     """``count`` hosts that were just booted, and the file of their inventory."""
-    lab = Lab.up(NAME, count, subnet=subnet)
+    lab = Lab.up(NAME, count, subnet=subnet, engines=(engine,))
     try:
         file = lab.spec.folder / "inventory.yml"
         lab.write_inventory(file)

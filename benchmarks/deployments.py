@@ -68,6 +68,7 @@ def measure(
     runs: int,
     tools: Sequence[str],
     subnet: str,
+    engine: str,
     anchors: bool,
     tell: Callable[[str], None],
 ) -> Series:
@@ -77,8 +78,8 @@ def measure(
         for tool in tools:
             found: dict[str, float] = {}
             try:
-                with bed.hosts(hosts, subnet) as (fleet, file):
-                    for name, value in _of_one(tool, fleet, file, anchors=anchors):
+                with bed.hosts(hosts, subnet, engine) as (fleet, file):
+                    for name, value in _of_one(tool, fleet, file, engine, anchors=anchors):
                         found[name] = value
             except (Failed, OverweaveError) as e:
                 series.failed[tool] = series.failed.get(tool, 0) + 1
@@ -89,7 +90,9 @@ def measure(
     return series
 
 
-def _of_one(tool: str, fleet: Fleet, file: Path, *, anchors: bool) -> Iterator[tuple[str, float]]:
+def _of_one(
+    tool: str, fleet: Fleet, file: Path, engine: str, *, anchors: bool
+) -> Iterator[tuple[str, float]]:
     """Figures of one tool, one after the other, so that those before a failure are kept."""
     first = deploy(tool, fleet, file, anchors=anchors)
     done = _run(first)
@@ -103,7 +106,8 @@ def _of_one(tool: str, fleet: Fleet, file: Path, *, anchors: bool) -> Iterator[t
         proof = file.with_name("proof.json")
         _run(fab("validate-overlay", file, "--json", str(proof)))
         yield PROOF, float(json.loads(proof.read_text())["seconds"])
-        yield GOSSIP, gossip.read(fleet)
+        if engine.startswith("20.10"):
+            yield GOSSIP, gossip.read(fleet)
 
 
 def _run(command: Command) -> process.Ended:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from .deployments import AGAIN, DEPLOY, GOSSIP, MEMORY, PROOF, Series, ratio
-from .tools import ANSIBLE, OVERWEAVE, SCRIPT
+from .tools import ANSIBLE, ENCRYPTED, OVERWEAVE, SCRIPT
 
 
 @dataclass(frozen=True)
@@ -30,10 +30,12 @@ class Target:
 def targets(series: Series) -> list[Target]:
     """Those that are for a fleet of this size."""
     if series.hosts == 3:
+        inside, plain = series.median(ENCRYPTED, DEPLOY), series.median(OVERWEAVE, DEPLOY)
         return [
             Target("deploy, against bare ssh", 1.3, "x", ratio(series, SCRIPT, DEPLOY)),
             Target("deploy, against Ansible", 0.45, "x", ratio(series, ANSIBLE, DEPLOY)),
             Target("nothing to do, against Ansible", 0.2, "x", ratio(series, ANSIBLE, AGAIN)),
+            *([Target("what the tunnel adds", 3.0, "s", inside - plain)] if inside and plain else []),
         ]
     if series.hosts == 25:
         return [

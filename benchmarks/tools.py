@@ -16,6 +16,8 @@ HERE = Path(__file__).parent
 FAB = str(Path(sys.executable).with_name("fab"))
 OVERWEAVE, SCRIPT, ANSIBLE = "overweave", "script", "ansible"
 TOOLS = (OVERWEAVE, SCRIPT, ANSIBLE)
+ENCRYPTED = "encrypted"
+"""Overweave with its tunnel, on hosts that lack WireGuard. Measured only if it is asked for."""
 ANSIBLE_CORE = "2.19"
 
 
@@ -33,6 +35,8 @@ def deploy(tool: str, fleet: Fleet, inventory: Path, *, anchors: bool) -> Comman
     """What makes the network with a tool. ``inventory`` is the lab's file; files go beside it."""
     if tool == OVERWEAVE:
         return fab("deploy-overlay", inventory)
+    if tool == ENCRYPTED:
+        return fab("deploy-overlay", inventory, "--encrypt")
     kept = "yes" if anchors else "no"
     if tool == SCRIPT:
         return Command(bare_ssh(fleet), {"ANCHORS": kept})

@@ -726,7 +726,7 @@ class Site:
         def inside(one, other):
             return one.tunnel.routes.whole or other.at in one.tunnel.routes.only
 
-        for one, other in permutations(self.boxes.values(), 2):
+        for one, other in permutations((self.boxes[name] for name in self.fleet.names), 2):
             assert inside(one, other) == inside(other, one)
             assert inside(one, other) or not other.tunnel.closed
 

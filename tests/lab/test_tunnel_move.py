@@ -114,7 +114,7 @@ def three(request, tmp_path):
     """Clean hosts, each of which will carry a server or a manager."""
     lab = fresh(f"m{SLOT}", hosts=3, subnet=f"10.99.{20 + SLOT}.0/24", engines=BACKENDS[request.param])
     with bed_of(lab, tmp_path) as bed:
-        bed.pristine = bed.state()
+        bed.make_clean()
         yield bed
 
 

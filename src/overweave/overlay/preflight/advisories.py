@@ -1,4 +1,4 @@
-"""Known faults of the engines' versions, and what an upgrade changes. The table is templates/advisories.txt."""
+"""Known faults of the engines' versions, and what an upgrade changes: templates/advisories.txt."""
 
 from __future__ import annotations
 

@@ -186,11 +186,15 @@ def _strangers(facts: FleetFacts, name: str, addresses: Mapping[str, str]) -> It
             yield entry
 
 
-def refuse_part(facts: FleetFacts) -> None:
-    """Raises `Refused` if the tunnel has hosts that were not named."""
+def unnamed_peers(facts: FleetFacts) -> set[str]:
+    """Hosts of the tunnel that were not named."""
     addresses = {name: str(own.ip) for name, own in tunnel_interfaces(facts.fleet, facts.hosts).items()}
-    others = {one_line(e.host, 60) for name in facts.fleet.names for e in _strangers(facts, name, addresses)}
-    if others:
+    return {one_line(e.host, 60) for name in facts.fleet.names for e in _strangers(facts, name, addresses)}
+
+
+def refuse_part(facts: FleetFacts) -> None:
+    """Raises `Refused` if there are `unnamed_peers`."""
+    if others := unnamed_peers(facts):
         raise Refused(
             f"the tunnel has more hosts than were named, which would be cut off: {some(sorted(others))}",
             hint="name all of them; `fab remove-host NAME --dead` removes one that is gone",

@@ -32,7 +32,7 @@ from overweave.remote.steps import (
     make_plan,
 )
 
-from .connections import Connections, as_reached_before, connections
+from .connections import Connections, as_reached_before, connections, unnamed_peers
 from .interface import is_up, tunnel_interfaces
 
 WHY = "the whole overlay goes through it"
@@ -161,7 +161,8 @@ def close_ports(facts: FleetFacts) -> Plan:
 def remove_unused(facts: FleetFacts, teardown: Plan) -> Plan:
     """The plan that removes the tunnel from all hosts behind a teardown; empty if an engine stays in a swarm
     or a cluster store that knows it by its address in there."""
-    if facts.fleet.tunnel and facts.fleet.tunnel.keeping.issuperset(facts.fleet.names):
+    tunnel = facts.fleet.tunnel
+    if tunnel and tunnel.keeping.issuperset(facts.fleet.names) and not unnamed_peers(facts):
         return remove(facts, facts.fleet.names)
     leaving = {step.host for step in teardown.steps if isinstance(step, LeaveSwarm | RestartEngine)}
     staying = (facts.hosts[name] for name in facts.fleet.names if name not in leaving)

@@ -127,10 +127,10 @@ def test_a_worker_that_has_another_address_now():
     ]
 
 
-def test_a_manager_is_a_worker_first_where_there_is_another():
+def test_a_manager_gets_its_new_address_where_there_is_another():
     made = deployed(inventory_of(3, **SWARM))
     ((*_, fix),) = told(known_by, made, moved(made, "host2", "10.0.0.99"))
-    assert fix == f"`docker node demote host2` on host1, {ANEW}"
+    assert fix == ANEW
 
 
 def test_the_only_manager_needs_its_address_back():
@@ -138,7 +138,7 @@ def test_the_only_manager_needs_its_address_back():
     ((*_, fix),) = told(known_by, made, moved(made, "host1", "10.0.0.99"))
     address = made.boxes["host1"].address
     assert fix.startswith(f"give it that address again, as by `ip address add {address}/32 dev eth0`: ")
-    assert fix.endswith(f"Or {ENDS}")
+    assert fix.endswith("Then `fab replace-address host1` moves it to its new one")
 
 
 def test_a_public_address_may_be_that_of_a_hosts_nat():
