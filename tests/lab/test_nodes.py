@@ -80,7 +80,10 @@ def move_to_another_address(bed):
     bed.undo.append(partial(bed.write, bed.inventory.name, bed.wanted()))
     wanted["hosts"]["host2"]["advertise"] = f"{AT}.22"
     bed.write(bed.inventory.name, wanted)
-    assert bed.broken_off("remove the node", signal.SIGINT, "replace-address", "host2", "--yes").status == 130
+    assert (
+        bed.broken_off("change overweave-boot", signal.SIGINT, "replace-address", "host2", "--yes").status
+        == 130
+    )
     assert "`fab replace-address host2` goes on with it" in bed.deploy().said
     assert GREEN in bed.fab("replace-address", "host2", "--yes").ok().out
     assert bed.do("host2", "docker info -f {{.Swarm.NodeAddr}}") == f"{AT}.22\n"

@@ -26,14 +26,15 @@ from overweave.remote.facts.swarm.nodes import Member, Node
 from overweave.remote.facts.swarm.rejoin import Rejoin, Seats
 from overweave.remote.steps import (
     ChangeRole,
+    ConnectContainer,
+    FinishBoot,
     JoinSwarm,
     LabelNode,
+    LeaveNetwork,
     LeaveSwarm,
     Plan,
     ReconnectContainer,
-    RemoveContainer,
     RemoveFile,
-    RunContainer,
     Stage,
     Step,
     WriteFile,
@@ -44,15 +45,25 @@ WHY = "a node keeps the address with which it joined"
 
 
 def rejoin(facts: FleetFacts, name: str, note: Rejoin) -> Plan:
-    phases = (write_note, hand_over, leave, remove_old_node, change_tunnel, join, reconnect, finish)
+    phases = (
+        write_note,
+        hand_over,
+        leave,
+        change_tunnel,
+        join,
+        run_anchor,
+        remove_old_node,
+        reconnect,
+        finish,
+    )
     return make_plan_of(phases, Turn(facts, name, note))
 
 
 def as_left(facts: FleetFacts, name: str) -> FleetFacts:
-    """The facts as if a host was in no swarm: it gets the address that a new one would."""
+    """The facts as if a host was just joining: it gets the address that a new one would."""
     host = facts.hosts[name]
     assert isinstance(host.engine, Engine)
-    left = replace(host, engine=replace(host.engine, member=Member()))
+    left = replace(host, engine=replace(host.engine, member=Member("pending")))
     return replace(facts, hosts={**facts.hosts, name: left})
 
 
@@ -109,7 +120,7 @@ class Turn:
 
     @property
     def has_left(self) -> bool:
-        return member_of(self.host).node != self.note.node
+        return self.facts.node_id(self.name) != self.note.node
 
     @cached_property
     def address(self) -> str:
@@ -122,6 +133,17 @@ class Turn:
         if via := stand_in or self.facts.manager(self.facts.fleet.names, besides=self.name):
             return via
         raise Refused("no other manager was named", host=self.name, hint="name all hosts of the swarm")
+
+    @property
+    def anchor(self) -> str:
+        return anchor.name(self.facts.fleet, self.name)
+
+    @property
+    def other_networks(self) -> list[str]:
+        """Those of the host's containers, besides the overlay."""
+        return sorted(
+            {n for seats in self.note.seats.values() for n in seats} - {self.facts.fleet.network.name}
+        )
 
     def node(self, id_: str) -> Node | None:
         return self.facts.swarm.nodes.get(id_) if self.facts.swarm else None
@@ -147,12 +169,6 @@ def leave(turn: Turn) -> Stage:
     return Stage("leave", () if turn.has_left else (LeaveSwarm(turn.name, WHY),))
 
 
-def remove_old_node(turn: Turn) -> Stage:
-    """Remove the node that the host was, which frees the addresses of its containers."""
-    old = turn.node(turn.note.node)
-    return Stage("old node", tuple(remove_node(replace(old, manager=""), turn.via)) if old else ())
-
-
 def change_tunnel(turn: Turn) -> tuple[Stage, ...]:
     """Let the new address through the tunnel, if there is one."""
     return install(turn.facts).stages + update_routes(turn.facts).stages
@@ -176,22 +192,33 @@ def join(turn: Turn) -> Stage:
     return Stage("join", tuple(steps))
 
 
+def run_anchor(turn: Turn) -> Stage:
+    """Run a new anchor while the old node still holds the addresses of the host's containers. Otherwise the
+    anchor, or the node's load balancer that comes with it, may get one of them."""
+    anchors = anchor.anchors(turn.facts, gone=False, anew=not turn.has_left)
+    networks = turn.other_networks if turn.node(turn.note.node) else ()
+    why = "the node takes an address there before its containers do"
+    visits = (ConnectContainer(turn.name, why, turn.anchor, network) for network in networks)
+    return Stage("anchor", (*(step for step in anchors if step.host == turn.name), *visits))
+
+
+def remove_old_node(turn: Turn) -> Stage:
+    """Remove the node that the host was, which frees the addresses of its containers."""
+    old = turn.node(turn.note.node)
+    return Stage("old node", tuple(remove_node(replace(old, manager=""), turn.via)) if old else ())
+
+
 def reconnect(turn: Turn) -> Stage:
-    """Connect the users' containers first, while their addresses are free, and then run a new anchor."""
-    name, fleet = turn.name, turn.facts.fleet
-    steps: list[Step] = [
-        ReconnectContainer(name, "it was there before", container, network, settings)
+    """Connect the users' containers, with their addresses and aliases."""
+    steps = (
+        ReconnectContainer(turn.name, "it was there before", container, network, settings)
         for container, seats in turn.note.seats.items()
         for network, settings in seats.items()
-    ]
-    why = "it keeps the host in the overlay"
-    steps += [
-        RemoveContainer(name, "it has lost its network", c.name)
-        for c in anchor.existing_anchors(fleet, turn.host.engine)
-    ]
-    return Stage(
-        "containers", (*steps, RunContainer(name, why, anchor.name(fleet, name), anchor.spec(fleet)))
     )
+    back = (
+        LeaveNetwork(turn.name, "the containers are there", turn.anchor, n, n) for n in turn.other_networks
+    )
+    return Stage("containers", (*steps, *back, FinishBoot(turn.name, "it may have booted without its swarm")))
 
 
 def finish(turn: Turn) -> Stage:

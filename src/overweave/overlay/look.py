@@ -46,6 +46,9 @@ LOOKS_AT_HANGING_ENGINES = 4
 """How often a run that needs all hosts asks an engine that hangs. Each time takes half a minute."""
 SETTLING_SECONDS = 6.0
 """Three heartbeats of a small fleet."""
+NODE_SECONDS = 15.0
+"""A promoted worker first calls the address at which it once joined. If no manager is there any more, its
+node fails, and runs again 10 s later (measured with 28.5)."""
 T = TypeVar("T")
 
 
@@ -119,7 +122,7 @@ def _look_again_at_broken_nodes(session: Session, hosts: dict[str, HostFacts]) -
 
     if broken():
         with contextlib.suppress(DeadlineExceeded):
-            wait_until(all_work, what="the swarm's nodes", seconds=SETTLING_SECONDS, clock=session.clock)
+            wait_until(all_work, what="the swarm's nodes", seconds=NODE_SECONDS, clock=session.clock)
 
 
 def _settle_session(session: Session, hosts: Mapping[str, HostFacts]) -> None:

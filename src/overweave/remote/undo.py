@@ -37,6 +37,7 @@ from .steps import (
     ConnectTunnel,
     CreateNetwork,
     DisconnectEndpoint,
+    FinishBoot,
     ForgetAgent,
     ForgetQuorum,
     GrantAccess,
@@ -296,7 +297,14 @@ def note_of(step: Step, *, swarm_is_new: bool = False) -> Note | None:
         ):
             # They belong to a removal: the next run goes on with it.
             return None
-        case StopContainers() | StartContainers() | RewireContainer() | ReconnectContainer() | LabelNode():
+        case (
+            StopContainers()
+            | StartContainers()
+            | RewireContainer()
+            | ReconnectContainer()
+            | LabelNode()
+            | FinishBoot()
+        ):
             # They belong to a move to, from or within a swarm: the same command goes on with it.
             return None
         case ChangeRole() | ChangeAutolock() | UnlockSwarm() | ResizeIngress():

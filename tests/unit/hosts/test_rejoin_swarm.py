@@ -11,6 +11,7 @@ from tests.golden.test_plans import deployed
 from overweave.core.errors import Refused
 from overweave.hosts.rejoin_swarm import make_note, rejoin
 from overweave.remote.steps import (
+    FinishBoot,
     InstallUnit,
     RemoveContainer,
     RemoveFile,
@@ -19,7 +20,7 @@ from overweave.remote.steps import (
     WriteFile,
 )
 
-AROUND = (InstallUnit, RemoveContainer, RemoveFile, RemoveNode, RunContainer, WriteFile)
+AROUND = (FinishBoot, InstallUnit, RemoveContainer, RemoveFile, RemoveNode, RunContainer, WriteFile)
 
 
 def moved(name, managers, *, keeps_old=True):
@@ -49,6 +50,13 @@ def test_a_manager_is_a_worker_before_it_leaves():
         "host2: join the swarm at 10.0.0.99 as a manager",
         "host2: connect web to overweave again",
     ]
+
+
+def test_the_old_node_holds_the_addresses_until_the_new_one_has_its_own_on_every_network():
+    facts = moved("host2", 1)
+    plan = rejoin(facts, "host2", make_note(facts, "host2", {"web": {"shop": {}}}))
+    kinds = " ".join(type(step).__name__ for step in plan.steps)
+    assert "RunContainer ConnectContainer RemoveNode ReconnectContainer LeaveNetwork" in kinds
 
 
 def test_the_only_manager_has_a_stand_in():

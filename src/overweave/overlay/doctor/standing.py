@@ -32,6 +32,7 @@ OF_ALL: tuple[Check, ...] = (
     kernel.settings,
     kernel.neighbours,
     firewall.rules,
+    firewall.tunnel_port,
     firewall.flavours,
     firewall.engine_chains,
     exposed.ports,

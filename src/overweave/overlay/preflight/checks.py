@@ -79,6 +79,7 @@ CHECKS: tuple[Check, ...] = (
     kernel.neighbours,
     kernel.checksums,
     firewall.rules,
+    firewall.tunnel_port,
     firewall.flavours,
     firewall.engine_chains,
     exposed.ports,

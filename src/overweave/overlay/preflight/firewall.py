@@ -9,7 +9,7 @@ from ipaddress import IPv4Address, IPv4Interface
 from overweave.core.findings import Finding, Severity, note, warning
 from overweave.core.model import Fleet
 from overweave.core.printable import one_line
-from overweave.overlay.addresses import Advertise, addresses
+from overweave.overlay.addresses import Advertise, addresses, underlay_addresses
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -164,6 +164,40 @@ def _matters(packets: Sequence[Packet], frames: Port) -> str:
     if not ports.isdisjoint(need.port for need in GOSSIP):
         return "engines would not know of each other's containers (moby/swarmkit#1434)"
     return "engines would not register in the store (moby/swarmkit#1434)"
+
+
+def tunnel_port(facts: FleetFacts) -> list[Finding]:
+    """Rules that drop the calls of a tunnel's peers. One that runs goes on while the kernel remembers it."""
+    if not facts.fleet.tunnel:
+        return []
+    port, cards = facts.fleet.tunnel.port, underlay_addresses(facts)[0]
+    callers: dict[str, list[IPv4Address]] = {}
+    for name, card in cards.items():
+        for entry in facts.hosts[name].tunnel.entries:
+            if entry.begins:
+                callers.setdefault(entry.endpoint, []).append(IPv4Address(card.address))
+    findings = []
+    for name, card in cards.items():
+        if name not in facts.machines:
+            continue
+        firewall, own = facts.machines[name].firewall, _interface(facts.hosts[name], card.address)
+        # Others may come by a router, with an address that nobody knows here.
+        sources = (a for a in callers.get(f"{own.ip}:{port}", ()) if a in own.network or a.is_global)
+        packets = (Packet("udp", source, own.ip, port, card.interface) for source in sources)
+        if lost := [
+            (p, dropped) for p in packets for dropped in drops(firewall.tables, p) if dropped.certain
+        ]:
+            rule = lost[0][1]
+            findings.append(
+                warning(
+                    "tunnel.firewall",
+                    f"{_rule_and_table(rule)} drops udp {port}, at which other hosts call its tunnel",
+                    matters="they may not find it again after a pause or a boot",
+                    fix=remedy(rule, [packet for packet, _ in lost], own=own, tool=firewall.tool),
+                    host=name,
+                )
+            )
+    return findings
 
 
 def flavours(facts: FleetFacts) -> list[Finding]:

@@ -92,7 +92,7 @@ def known_by(facts: FleetFacts) -> list[Finding]:
             )
             findings.append(error("swarm.address", seen, fix=fix, host=name))
             continue
-        if not isinstance(host.engine, Engine) or not host.engine.member.active:
+        if not isinstance(host.engine, Engine) or not host.engine.member.there:
             continue
         for address in dict.fromkeys((ipv4(host.engine.member.address), host.advertised)):
             if address and IPv4Address(address).is_loopback:

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import contextlib
 
+from overweave.core.command import change
 from overweave.core.errors import EngineError
 from overweave.core.parallel import each
 from overweave.core.protocols import unless_gone
+from overweave.remote.facts import boot_unit
 from overweave.remote.steps import (
+    FinishBoot,
     RemoveContainer,
     RemoveVolume,
     RewireContainer,
@@ -70,6 +73,10 @@ def start_containers(step: StartContainers, world: World) -> None:
         retry(lambda: unless_gone(engine.start_container, name), world)
 
     each(step.names, start, cancel=world.cancel).all()
+
+
+def finish_boot(step: FinishBoot, world: World) -> None:
+    world.writers[step.host].do(change("systemctl", "--no-block", "restart", boot_unit.UNIT))
 
 
 def stop_containers(step: StopContainers, world: World) -> None:

@@ -172,10 +172,17 @@ def connect_container(step: ConnectContainer, world: World) -> None:
 def reconnect_container(step: ReconnectContainer, world: World) -> None:
     """No error for a container that was removed in the meantime."""
     engine = world.engine(step.host)
-    if unless_gone(engine.container, step.container) is not None:
+    if unless_gone(engine.container, step.container) is None:
+        return
+    try:
         retry(
             lambda: _connect(engine, step.network, step.container, step.settings), world, also=("not found",)
         )
+    except EngineError as e:
+        anywhere = {key: value for key, value in step.settings.items() if key != "IPAMConfig"}
+        command = _connect_command(step.network, step.container, anywhere)
+        e.hint = f"if its address is taken by now, {command} on the host gives it another"
+        raise
 
 
 def _connect(engine: Engine, network: str, container: str, settings: Mapping[str, Any]) -> None:
@@ -205,6 +212,16 @@ def _disconnect(engine: Engine, network: str, container: str) -> None:
             raise
 
 
+def _connect_command(network: str, container: str, settings: Mapping[str, Any]) -> str:
+    options = [("--alias", alias) for alias in settings.get("Aliases", ())]
+    options += [("--link", link) for link in settings.get("Links", ())]
+    options += [("--driver-opt", f"{key}={value}") for key, value in settings.get("DriverOpts", {}).items()]
+    if address := settings.get("IPAMConfig", {}).get("IPv4Address"):
+        options.append(("--ip", address))
+    words = [str(word) for option in options for word in option]
+    return f"`{shlex.join(['docker', 'network', 'connect', *words, network, container])}`"
+
+
 def _left_disconnected(
     step: RejoinNetwork,
     settings: Mapping[str, Any],
@@ -214,14 +231,8 @@ def _left_disconnected(
 ) -> OverweaveError:
     """The error that says how to connect the container by hand. An interrupted run prints little more than
     "interrupted", so then it is shown as progress, too."""
-    options = [("--alias", alias) for alias in settings.get("Aliases", ())]
-    options += [("--link", link) for link in settings.get("Links", ())]
-    options += [("--driver-opt", f"{key}={value}") for key, value in settings.get("DriverOpts", {}).items()]
-    if address := settings.get("IPAMConfig", {}).get("IPv4Address"):
-        options.append(("--ip", address))
-    words = [str(word) for option in options for word in option]
     problem = f"{step.container} is disconnected from {step.network_name}"
-    command = f"`{shlex.join(['docker', 'network', 'connect', *words, step.network_name, step.container])}`"
+    command = _connect_command(step.network_name, step.container, settings)
     if isinstance(cause, Interrupted | KeyboardInterrupt):
         world.progress(step.host, f"{problem}: {command}")
         return Interrupted(f"interrupted: {problem}", host=step.host, hint=f"run {command} on the host")

@@ -49,6 +49,7 @@ ACTIONS = (
     .on(steps.RunContainer, containers.run_container)
     .on(steps.StartContainer, containers.start_container)
     .on(steps.StartContainers, containers.start_containers)
+    .on(steps.FinishBoot, containers.finish_boot)
     .on(steps.StopContainers, containers.stop_containers)
     .on(steps.RewireContainer, containers.rewire_container)
     .on(steps.RemoveContainer, containers.remove_container)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from .base import some
 from .containers import (
+    FinishBoot,
     RemoveContainer,
     RemoveVolume,
     RewireContainer,
@@ -90,6 +91,7 @@ __all__ = [
     "ConnectTunnel",
     "CreateNetwork",
     "DisconnectEndpoint",
+    "FinishBoot",
     "ForgetAgent",
     "ForgetQuorum",
     "GrantAccess",

@@ -94,11 +94,20 @@ class RemoveVolume(HostStep):
         return f"remove volume {self.name}"
 
 
+@dataclass(frozen=True)
+class FinishBoot(HostStep):
+    """Run the boot unit again, in the background."""
+
+    def __str__(self) -> str:
+        return "start the containers that Docker has given up, as after a boot"
+
+
 ContainerStep = (
     RunContainer
     | StartContainer
     | StopContainers
     | RewireContainer
+    | FinishBoot
     | StartContainers
     | RemoveContainer
     | RemoveVolume
