@@ -6,7 +6,7 @@ import contextlib
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import TypeVar
+from typing import TypeVar, cast
 
 from overweave.core.errors import (
     DeadlineExceeded,
@@ -18,6 +18,7 @@ from overweave.core.errors import (
 from overweave.core.model import AUTO, CONSUL, ETCD
 from overweave.core.parallel import Outcome, each
 from overweave.core.protocols import Clock
+from overweave.core.store_protocols import EtcdStore
 from overweave.core.waiting import wait_until
 from overweave.overlay.cluster_store import agent as store_agent
 from overweave.overlay.cluster_store import placement
@@ -29,6 +30,7 @@ from overweave.remote.facts.credentials import AUTHORITY, settled
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts, StoreFacts
 from overweave.remote.facts.host import HostFacts, look_at_host
+from overweave.remote.facts.store import etcd as etcd_facts
 from overweave.remote.facts.store import records as store_records
 from overweave.remote.facts.swarm import contents as swarm_contents
 from overweave.remote.facts.swarm import nodes as swarm
@@ -213,6 +215,7 @@ def _look_at_store(session: Session) -> StoreFacts | None:
     try:
         keys = store.keys(store_records.ROOT)
         admits = all(session.store().admits(token) for token in tokens)
+        members = etcd_facts.members(cast(EtcdStore, store)) if session.fleet.store.in_etcd else ()
     except StoreError as e:
         if any(words in e.message for words in UNKNOWN_TOKEN):
             return StoreFacts(leader, frozenset(), admits=False, refuses=True)
@@ -226,6 +229,7 @@ def _look_at_store(session: Session) -> StoreFacts | None:
         store_records.ids(keys, store_records.NETWORKS, 1),
         store_records.ids(keys, store_records.ENDPOINTS, 2),
         admits=admits,
+        members={member.name: member.address.rpartition(":")[0] for member in members},
     )
 
 

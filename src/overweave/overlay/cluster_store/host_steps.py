@@ -14,7 +14,7 @@ from overweave.overlay.network import remove_left_over_probes
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import AwaitAgent, AwaitLeader, MoveMember, MoveStore, Step
-from overweave.remote.stores import consul, etcd
+from overweave.remote.stores import consul
 
 from . import backup_timer
 from . import host as cluster_host
@@ -150,7 +150,7 @@ def _run_and_wait(situation: Situation, name: str, *, restarts: bool) -> tuple[l
     if name not in fleet.servers:
         return run, []
     address = situation.peers[name]
-    if facts.store and facts.store.leader and etcd.has_moved(facts.hosts[name].store_config, address):
+    if facts.store and facts.store.members.get(name, address) != address:
         via = next((server for server in fleet.servers if server != name), name)
         run = [MoveMember(name, "the others call it at the address that they know", via, address), *run]
     if situation.keeps_quorum and (run or restarts):

@@ -25,7 +25,8 @@ from .survey import Survey
 class StoreFacts:
     """``nodes`` are the engines registered in the store, as ``address:port``. ``networks`` and ``endpoints``
     are the ids of those in its records, None if nobody asked for them. ``admits``: the store knows the tokens
-    of agents and engines. ``refuses``: it does not accept the token of this run."""
+    of agents and engines. ``refuses``: it does not accept the token of this run. ``members``, only of etcd,
+    has the address at which the others call each server, by its name."""
 
     leader: str
     nodes: frozenset[str]
@@ -33,6 +34,7 @@ class StoreFacts:
     endpoints: frozenset[str] | None = None
     admits: bool = True
     refuses: bool = False
+    members: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)

@@ -84,11 +84,6 @@ def is_config(text: str) -> bool:
     return "initial-cluster" in common.read(text)
 
 
-def has_moved(text: str, address: str) -> bool:
-    """Whether a server with this configuration file was reached at another address."""
-    return common.read(text).get("initial-advertise-peer-urls") not in (None, peer_url(address))
-
-
 def servers_of(flags: str) -> tuple[str, ...]:
     """The servers' addresses in the flags of an engine's unit."""
     match = re.search(r"--cluster-store=etcd://(\S+)", flags)
