@@ -57,6 +57,7 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
     parser.add_argument(
         "--engine", choices=RECIPES, default=DEFAULT, help="of the hosts, for Overweave alone"
     )
+    parser.add_argument("--delay", type=float, default=0, metavar="MS", help="at each host; not with --soak")
     parser.add_argument("--anchors", action="store_true", help="the others leave a container per host, too")
     parser.add_argument(
         "--soak", type=int, metavar="N", help="N clean deployments in a row: all must be green"
@@ -144,6 +145,7 @@ def _measure(wanted: argparse.Namespace, hosts: int, tools: Sequence[str]) -> Se
         tools=tools,
         subnet=wanted.subnet,
         engine=wanted.engine,
+        delay=wanted.delay,
         anchors=wanted.anchors,
         tell=_tell,
     )

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from overweave.core.model import Fleet
 from overweave.inventory import load
-from overweave.lab import Lab
+from overweave.lab import Lab, faults
 from overweave.lab.recipe import DEFAULT
 
 NAME = "bench"
@@ -18,12 +18,15 @@ SETTLE = 3
 
 
 @contextlib.contextmanager
-def hosts(count: int, subnet: str, engine: str = DEFAULT) -> Iterator[tuple[Fleet, Path]]:
-    """``count`` hosts that were just booted, and the file of their inventory."""
+def hosts(count: int, subnet: str, engine: str = DEFAULT, delay: float = 0) -> Iterator[tuple[Fleet, Path]]:
+    """``count`` hosts that were just booted, and the file of their inventory. Every packet that one of them
+    sends is late by ``delay`` milliseconds."""
     lab = Lab.up(NAME, count, subnet=subnet, engines=(engine,))
     try:
         file = lab.spec.folder / "inventory.yml"
         lab.write_inventory(file)
+        for host in lab.hosts if delay else ():
+            faults.netem(host, delay_ms=delay)
         time.sleep(SETTLE)
         yield load.load_fleet(file), file
     finally:

@@ -69,6 +69,7 @@ def measure(
     tools: Sequence[str],
     subnet: str,
     engine: str,
+    delay: float,
     anchors: bool,
     tell: Callable[[str], None],
 ) -> Series:
@@ -78,7 +79,7 @@ def measure(
         for tool in tools:
             found: dict[str, float] = {}
             try:
-                with bed.hosts(hosts, subnet, engine) as (fleet, file):
+                with bed.hosts(hosts, subnet, engine, delay) as (fleet, file):
                     for name, value in _of_one(tool, fleet, file, engine, anchors=anchors):
                         found[name] = value
             except (Failed, OverweaveError) as e:

@@ -57,7 +57,8 @@ def keep_strangers_out(bed):
 def test_an_overlay_in_a_tunnel_survives_a_reboot_and_leaves_nothing(bed):
     bed.make_clean()
     before, installed = bed.state(), packages(bed)
-    ran = bed.deploy("--encrypt").ok()
+    ran = bed.deploy("--encrypt", "--timeline", str(bed.folder / "time.svg")).ok()
+    assert (bed.folder / "time.svg").read_text().count("<title>install the encrypted tunnel") == 3
     assert GREEN in ran.out
     assert "connect the tunnels of 3 hosts" in ran.out
     assert re.search(CLEAR, ran.out)

@@ -9,7 +9,7 @@ from typing import Any
 from invoke.exceptions import Exit
 
 from overweave.cli.report import data, not_asked, text
-from overweave.core.errors import Refused
+from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Batch, Fleet
 from overweave.core.not_asked import NotAsked, were_not_asked
 from overweave.hosts import destroy
@@ -32,7 +32,10 @@ from .options import LOCKED_HOSTS, NOT_PROVEN, PROOF_FILES, WANTED_NETWORK, Opti
 
 @cluster_task(
     name="deploy-overlay",
-    help={"yes": "don't ask before containers stop"},
+    help={
+        "yes": "don't ask before containers stop",
+        "timeline": "draw where the time went into this file, as SVG",
+    },
 )
 def deploy_overlay(
     c: FleetContext,
@@ -43,6 +46,7 @@ def deploy_overlay(
     dry_run: bool = False,
     yes: bool = False,
     proof_files: OptionGroup = PROOF_FILES,
+    timeline: str | None = None,
 ) -> None:
     """
     Make one proven overlay network across all hosts.
@@ -55,12 +59,19 @@ def deploy_overlay(
     """
     batches = choice.batch(batch)
     files = output_files.wanted(**proof_files)
+    if timeline == output_files.STDOUT:
+        raise UsageError("--timeline can't go to standard output", hint="name a file, as in deploy.svg")
+    if timeline:
+        output_files.wanted(**proof_files, timeline=timeline)
     if dry_run:
         output_files.refuse_without_proof(files, "dry-run")
     progress = run.Progress()
-    with run.session(
-        c, **hosts, progress=progress, task="deploy-overlay", only_looks=dry_run, **wanted
-    ) as session:
+    with (
+        progress.drawn("deploy-overlay", timeline),
+        run.session(
+            c, **hosts, progress=progress, task="deploy-overlay", only_looks=dry_run, **wanted
+        ) as session,
+    ):
         if dry_run:
             show_plan(session, proof_files["json"], replace_network=replace_network, batch=batches)
             return

@@ -31,6 +31,7 @@ from .executor import FleetContext
 from .fleet import VAGRANT, fleet
 from .loudness import LOUDNESS, Loudness
 from .run_log import story
+from .timeline import Timeline
 
 if TYPE_CHECKING:
     # Tasks that contact no host, and those that refuse to start, need not wait for these.
@@ -54,16 +55,34 @@ class Progress:
         self._lock = threading.Lock()
         self._loudness = LOUDNESS.get()
         self.also: Callable[[str, str], None] = lambda host, what: None
+        self._timeline: Timeline | None = None
 
     def __call__(self, host: str, what: str) -> None:
         self.also(host, what)
+        if self._timeline:
+            self._timeline.begin(host, what, self.seconds)
         if self._loudness is not Loudness.QUIET:
             self._show(host, what)
 
     def sent(self, record: Record) -> None:
         """Show what was sent to a host, if --verbose is given. The log of the run has all of it."""
+        if self._timeline:
+            self._timeline.answered(record.host, self.seconds)
         if self._loudness is Loudness.VERBOSE:
             self._show(record.host, f"{record.what} = {record.outcome}, {record.seconds:.3f} s")
+
+    @contextlib.contextmanager
+    def drawn(self, task: str, file: str | None) -> Iterator[None]:
+        """Write the timeline of the block to a file, however it ends; but none if it reached no host."""
+        self._timeline = Timeline() if file else None
+        try:
+            yield
+        finally:
+            if file and self._timeline and any(self._timeline.lanes):
+                # Here, and not above: every other command would wait for this import at its start.
+                from overweave.cli.report.timeline_svg import timeline
+
+                output_files.write("timeline", file, timeline(task, self._timeline.lanes))
 
     def _show(self, host: str, what: str) -> None:
         with self._lock:

@@ -12,6 +12,7 @@ from xml.sax.saxutils import escape
 from overweave.core.printable import one_line
 from overweave.networks.trace.model import Hop, Kind, Space, Trace, Way
 
+from .svg import escaped, picture
 from .trace_text import echo_words, seen_words, verdict
 
 NODE_WIDTH, NODE_HEIGHT, GAP = 330, 50, 16
@@ -26,14 +27,7 @@ BETWEEN = 90
 CHARACTER = 7.4
 """The most pixels that a character of the text below takes."""
 
-STYLE = """
-:root { color-scheme: light dark; }
-svg { --page: #ffffff; --host: #f3f5f8; --space: #ffffff; --node: #f7f9fc; --edge: #c3ccd8; --text: #17202c;
-  --soft: #5b6778; --way: #1a73c9; --bad: #c62828; --bad-node: #fdecec; --good: #1f8a4c; }
-@media (prefers-color-scheme: dark) { svg { --page: #12161c; --host: #1a2029; --space: #212934;
-  --node: #2a3441; --edge: #45525f; --text: #e8edf3; --soft: #9eabba; --way: #64b0f4; --bad: #ff7b72;
-  --bad-node: #40222a; --good: #5fd08c; } }
-text { font: 13px system-ui, -apple-system, "Segoe UI", "DejaVu Sans", sans-serif; fill: var(--text); }
+STYLE = """\
 .page { fill: var(--page); } .host { fill: var(--host); stroke: var(--edge); }
 .space { fill: var(--space); stroke: var(--edge); stroke-dasharray: 5 4; }
 .node { fill: var(--node); stroke: var(--edge); } .bad.node { fill: var(--bad-node); stroke: var(--bad);
@@ -61,7 +55,7 @@ def trace(result: Trace) -> str:
     """The whole file. If there is no way, it says why."""
     if result.there is None:
         lines = list(_stopped(result))
-        return _file(NARROW, TOP + LINE * len(lines), [*_head(result), *_draw_lines(lines, TOP)])
+        return picture(STYLE, NARROW, TOP + LINE * len(lines), [*_head(result), *_draw_lines(lines, TOP)])
     left, right, across = _columns(result.there)
     hosts = [left[0].space.host, right[0].space.host]
     gap = BETWEEN if across is None else 2 * PAD
@@ -89,7 +83,7 @@ def trace(result: Trace) -> str:
         parts += _draw_node(node, nodes, lost=number > at)
     foot = list(_foot(result, width - 2 * PAD))
     height = bottom + 2 * PAD + LINE * len(foot) + PAD
-    return _file(width, height, [*parts, *_draw_lines(foot, bottom + 2 * PAD + 4)])
+    return picture(STYLE, width, height, [*parts, *_draw_lines(foot, bottom + 2 * PAD + 4)])
 
 
 def _columns(way: Way) -> tuple[list[Hop], list[Hop], Hop | None]:
@@ -152,7 +146,7 @@ def _space(space: Space, x: float, first: float, width: float, last: float, *, t
     y = first - TITLE
     return (
         f'<rect class="space" x="{x:g}" y="{y:g}" width="{width:g}" height="{height:g}" rx="8"/>'
-        f'<text class="soft" x="{x + title:g}" y="{y + 17:g}">{_escaped(space.name, 50)}</text>'
+        f'<text class="soft" x="{x + title:g}" y="{y + 17:g}">{escaped(space.name, 50)}</text>'
     )
 
 
@@ -160,7 +154,7 @@ def _draw_host(name: str, x: float, width: float, bottom: float) -> str:
     size = f'width="{width:g}" height="{bottom - TOP + 10:g}"'
     return (
         f'<rect class="host" x="{x:g}" y="{TOP - 10}" {size} rx="12"/>'
-        f'<text class="name" x="{x + PAD:g}" y="{TOP + 12:g}">{_escaped(name, 40)}</text>'
+        f'<text class="name" x="{x + PAD:g}" y="{TOP + 12:g}">{escaped(name, 40)}</text>'
     )
 
 
@@ -192,13 +186,13 @@ def _draw_node(node: Node, nodes: list[Node], *, lost: bool) -> Iterator[str]:
     bad = "" if hop.ok else " bad"
     at, middle = _anchor(node, nodes)
     words = x + (36 if at == x + 18 else 12)
-    kind = f'<tspan class="soft">{_escaped(hop.kind, 20)}</tspan>'
-    name = f'<tspan class="name{bad}">{_escaped(hop.name, 26)}</tspan>'
+    kind = f'<tspan class="soft">{escaped(hop.kind, 20)}</tspan>'
+    name = f'<tspan class="name{bad}">{escaped(hop.name, 26)}</tspan>'
     yield (
         f"<g><title>{escape(_tooltip(hop))}</title>"
         f'<rect class="node{bad}" x="{x:g}" y="{y:g}" width="{NODE_WIDTH}" height="{NODE_HEIGHT}" rx="7"/>'
         f'<text x="{words:g}" y="{y + 21:g}">{kind} {name}</text>'
-        f'<text class="small" x="{words:g}" y="{y + 39:g}">{_escaped(_fitting(hop), 46)}</text>'
+        f'<text class="small" x="{words:g}" y="{y + 39:g}">{escaped(_fitting(hop), 46)}</text>'
     )
     if at != x + NODE_WIDTH / 2:
         yield f'<circle class="dot{bad or " off" * lost}" cx="{at:g}" cy="{middle:g}" r="7"/>'
@@ -228,11 +222,11 @@ def _tooltip(hop: Hop) -> str:
 def _head(result: Trace) -> Iterator[str]:
     network = f"network {result.network} ({result.driver})" if result.network else "no network in common"
     style = "good" if result.ok else "bad"
-    ends = f"{_escaped(result.source, 40)} → {_escaped(result.target, 40)}"
+    ends = f"{escaped(result.source, 40)} → {escaped(result.target, 40)}"
     yield (
         f'<text class="title" x="{PAD}" y="34">{ends}</text>'
-        f'<text class="soft" x="{PAD}" y="56">{_escaped(network, 90)}</text>'
-        f'<text class="{style}" x="{PAD}" y="78">{_escaped(verdict(result), 110)}</text>'
+        f'<text class="soft" x="{PAD}" y="56">{escaped(network, 90)}</text>'
+        f'<text class="{style}" x="{PAD}" y="78">{escaped(verdict(result), 110)}</text>'
     )
 
 
@@ -256,17 +250,4 @@ def _stopped(result: Trace) -> Iterator[tuple[str, str]]:
 
 def _draw_lines(lines: list[tuple[str, str]], y: float) -> Iterator[str]:
     for number, (style, words) in enumerate(lines):
-        yield f'<text class="{style}" x="{PAD}" y="{y + LINE * number:g}">{_escaped(words, 300)}</text>'
-
-
-def _escaped(words: object, limit: int) -> str:
-    return escape(one_line(words, limit))
-
-
-def _file(width: float, height: float, parts: Iterable[str]) -> str:
-    inside = "\n".join(parts)
-    return (
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width:g} {height:g}" width="{width:g}" '
-        f'height="{height:g}" role="img">\n<style>{STYLE}</style>\n'
-        f'<rect class="page" width="{width:g}" height="{height:g}"/>\n{inside}\n</svg>\n'
-    )
+        yield f'<text class="{style}" x="{PAD}" y="{y + LINE * number:g}">{escaped(words, 300)}</text>'
