@@ -45,6 +45,9 @@ WHY = "a node keeps the address with which it joined"
 
 
 def rejoin(facts: FleetFacts, name: str, note: Rejoin) -> Plan:
+    """Raises `Refused` if the note is about another host, as on a cloned machine."""
+    if (owner := hosts_by_node(facts).get(note.node, name)) != name:
+        raise Refused(f"{REJOIN} is about the node of {owner}", host=name, hint="remove it, and try again")
     phases = (
         write_note,
         hand_over,

@@ -84,3 +84,9 @@ def test_the_only_manager_never_leaves_if_its_stand_in_is_gone():
     facts = moved("host1", 1)
     with pytest.raises(Refused, match="no other manager was named"):
         rejoin(facts, "host1", replace(make_note(facts, "host1", {}), stand_in="gone"))
+
+
+def test_a_note_never_removes_the_node_of_another_host():
+    facts = moved("host2", 3)
+    with pytest.raises(Refused, match="is about the node of host1"):
+        rejoin(facts, "host2", make_note(facts, "host1", {}))
