@@ -5,10 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 
 from overweave.cli.report import data, text
-from overweave.core.errors import DeadlineExceeded, Refused
+from overweave.core.errors import Refused
 from overweave.core.parallel import each
-from overweave.core.waiting import wait_until
-from overweave.overlay.look import look, look_for_consul
+from overweave.overlay.look import await_engines, look, look_for_consul
 from overweave.overlay.status import summarize
 from overweave.remote.facts import audit_log
 
@@ -37,17 +36,7 @@ def status(
 def wait_for_engines(c: FleetContext, inventory: str | None = None, seconds: float = 120.0) -> bool:
     """Wait until all engines run, are registered and see each other. Returns False if that takes too long."""
     with run.session(c, inventory) as session:
-        try:
-            wait_until(
-                lambda: summarize(look(session)).healthy,
-                what="not everything is back",
-                seconds=seconds,
-                clock=session.clock,
-                interval=2.0,
-            )
-        except DeadlineExceeded:
-            return False
-    return True
+        return await_engines(session, seconds)
 
 
 @cluster_task(

@@ -40,6 +40,7 @@ from overweave.remote.stores import consul
 from . import backend
 from .addresses import ENGINE_PORT, addresses
 from .session import Session, no_store, refuse_without_consul
+from .status import summarize
 from .tunnel.interface import settle_tunnel
 
 UNKNOWN_TOKEN = ("ACL not found", "Permission denied")
@@ -90,6 +91,20 @@ def look_for_swarm(session: Session) -> FleetFacts:
             hint=f"their overlay has a store in {session.fleet.store.title}",
         )
     return facts
+
+
+def await_engines(session: Session, seconds: float) -> bool:
+    """Look until all engines run, are registered and see each other. False if that takes too long."""
+    try:
+        return wait_until(
+            lambda: summarize(look(session)).healthy,
+            what="",
+            seconds=seconds,
+            clock=session.clock,
+            interval=2.0,
+        )
+    except DeadlineExceeded:
+        return False
 
 
 def _look_at_hosts(session: Session) -> dict[str, HostFacts]:

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 
-from overweave.core.errors import DeadlineExceeded, Interrupted, OverweaveError, UsageError
-from overweave.core.waiting import wait_until
-from overweave.overlay.look import look as look_at_fleet
+from overweave.core.errors import Interrupted, OverweaveError, UsageError
+from overweave.overlay.look import await_engines
 from overweave.overlay.proof.again import SWARM_SETTLE_SECONDS
 from overweave.overlay.session import Session
-from overweave.overlay.status import summarize
 from overweave.remote.apply.run import apply
 from overweave.remote.apply.world import Done, World
 from overweave.remote.steps import InstallTunnel, JoinGossip, MendRows, Plan, Stage, Step, make_plan
@@ -86,24 +83,11 @@ def repair(
         _, interrupting = by_interruption(plan)
         apply(plan, world, done, go_on=not interrupting)
         if any(isinstance(step, InstallTunnel) for step in plan.steps):
-            _let_engines_meet(session)
+            # They do so by themselves. Until then, they look as if they had to restart.
+            session.progress("", "waiting until the engines have found each other")
+            await_engines(session, SWARM_SETTLE_SECONDS)
 
     return mend(examine_and_plan, act, show, ask, lambda: examine(session)[0])
-
-
-def _let_engines_meet(session: Session) -> None:
-    """Engines that were cut off find each other by themselves. Until then, they look as if they had to
-    restart."""
-    session.progress("", "waiting until the engines have found each other")
-    with contextlib.suppress(DeadlineExceeded):
-        wait_until(
-            lambda: summarize(look_at_fleet(session)).healthy,
-            what="",
-            seconds=SWARM_SETTLE_SECONDS,
-            clock=session.clock,
-            interval=1.0,
-            longest=5.0,
-        )
 
 
 def mend(examine: Examine, act: Act, show: Show, ask: Ask, look: Callable[[], Checkup]) -> Repair:
