@@ -24,7 +24,7 @@ from overweave.core.errors import ConnectionProblem, OverweaveError, UsageError
 from overweave.core.model import Fleet
 from overweave.core.not_asked import NotAsked, unanswered
 from overweave.core.printable import lines, one_line
-from overweave.core.protocols import Record
+from overweave.core.protocols import STEP_DONE, Record
 
 from . import called_as, output_files
 from .executor import FleetContext
@@ -67,7 +67,7 @@ class Progress:
     def sent(self, record: Record) -> None:
         """Show what was sent to a host, if --verbose is given. The log of the run has all of it."""
         if self._timeline:
-            self._timeline.answered(record.host, self.seconds)
+            self._timeline.answered(record.host, self.seconds, last=record.outcome == STEP_DONE)
         if self._loudness is Loudness.VERBOSE:
             self._show(record.host, f"{record.what} = {record.outcome}, {record.seconds:.3f} s")
 

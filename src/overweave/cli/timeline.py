@@ -15,6 +15,7 @@ class Span:
     start: float
     end: float
     calls: int = 0
+    done: bool = False
 
     @property
     def seconds(self) -> float:
@@ -40,7 +41,8 @@ class Timeline:
                 lane.append(Span(what, now, now))
             self._of_fleet = None if host else lane[-1]
 
-    def answered(self, host: str, now: float) -> None:
+    def answered(self, host: str, now: float, *, last: bool = False) -> None:
+        """``last`` ends the host's step. What it answers then, such as a join token, is for another's."""
         with self._lock:
             if fleet := self._of_fleet:
                 fleet.end = now
@@ -49,6 +51,6 @@ class Timeline:
             lane = self.lanes.setdefault(host, [])
             if fleet and (not lane or lane[-1].start < fleet.start):
                 lane.append(Span(fleet.what, fleet.start, now))
-            if lane:
-                lane[-1].end = now
-                lane[-1].calls += 1
+            if lane and not lane[-1].done:
+                lane[-1].end, lane[-1].done = now, last
+                lane[-1].calls += not last

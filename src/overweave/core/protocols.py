@@ -38,6 +38,8 @@ class Record:
     output: str = ""
 
 
+STEP_DONE = "the step is done"
+"""The outcome of a `Record` that stands for a whole step of a plan."""
 Recorder = Callable[[Record], None]
 """Called for everything that is sent to a host, by many threads. Must not raise."""
 

@@ -51,6 +51,7 @@ def world(session: Session) -> World:
         agent=session.keys,
         logs=session.fleet.store.logs,
         unstarted=session.unstarted,
+        record=session.record,
     )
 
 

@@ -14,12 +14,13 @@ def test_a_host_works_until_its_last_answer_and_then_waits():
     run.begin("a", "upload", 3)
     run.answered("a", 4)
     run.begin("a", "upload: 50 %", 5)
-    run.answered("a", 6)
+    run.answered("a", 6, last=True)
+    run.answered("a", 7)
     run.begin("", "proof", 8)
     run.answered("b", 9)
     assert run.lanes == {
         "": [Span("looking", 0, 3), Span("proof", 8, 9)],
-        "a": [Span("looking", 0, 1, 1), Span("upload", 3, 6, 2)],
+        "a": [Span("looking", 0, 1, 1), Span("upload", 3, 6, 1, done=True)],
         "b": [Span("looking", 0, 2, 1), Span("proof", 8, 9, 1)],
     }
 

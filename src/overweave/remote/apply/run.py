@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from overweave.core.errors import ConnectionProblem, FleetError, Interrupted, OverweaveError
 from overweave.core.parallel import each
+from overweave.core.protocols import STEP_DONE, Record
 from overweave.remote import undo
 from overweave.remote.audit import FAILED, OK, ROLLED_BACK
 from overweave.remote.journal import Cause, behind, causes
@@ -103,6 +104,7 @@ def _run(stage: Stage, world: World, done: Done) -> None:
                 world.audit.step(host, str(step), FAILED, world.clock.monotonic() - started, e.message)
                 raise
             world.audit.step(host, str(step), OK, world.clock.monotonic() - started)
+            world.record(Record(host, str(step), world.clock.monotonic() - started, STEP_DONE))
             done.steps.append(step)
 
     if "" in by_host:

@@ -9,7 +9,7 @@ from typing import cast
 from overweave.core.errors import OverweaveError
 from overweave.core.model import Store
 from overweave.core.parallel import Cancel
-from overweave.core.protocols import Clock, Engine, Progress, Writer
+from overweave.core.protocols import Clock, Engine, Progress, Recorder, Writer, unrecorded
 from overweave.core.store_protocols import ClusterStore, EtcdStore, KeyValue
 from overweave.remote.audit import Audit, Silent
 from overweave.remote.steps import Step
@@ -39,6 +39,7 @@ class World:
     agent: Callable[[str], KeyValue] | None = None
     logs: str = Store().logs
     unstarted: list[OverweaveError] = field(default_factory=list)
+    record: Recorder = unrecorded
 
     def engine(self, host: str) -> Engine:
         return self.writers[host].engine
