@@ -16,7 +16,7 @@ CHAINS = (
     "deploy data_lost boot",
     "commands access proof faults drop_in",
     "hosts",
-    "apply_networks ssh names nodes swarm scenarios tunnel",
+    "apply_networks names nodes swarm scenarios tunnel ssh",
     "world",
     "etcd",
     "engines",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -12,6 +13,7 @@ from tests.contract.spaces import on_one_wire
 from tests.lab.bed import SLOT, fresh
 
 from overweave.core.command import change_script
+from overweave.core.errors import StoreError
 from overweave.core.model import Access, Archive, Host
 from overweave.core.parallel import Cancel
 from overweave.core.protocols import Record
@@ -146,7 +148,13 @@ def lab_store(lab_hosts):
     host.engine.start_container("consul")
     clock = SystemClock(Cancel())
     wait_until(store.leader, what="no leader", seconds=30, clock=clock)
-    wait_until(lambda: store.admits(theirs.management), what="no access", seconds=30, clock=clock)
+
+    def admits():
+        # For a moment after its election, a leader answers "The ACL system is currently in legacy mode".
+        with suppress(StoreError):
+            return store.admits(theirs.management)
+
+    wait_until(admits, what="no access", seconds=30, clock=clock)
     yield store, before
     host.engine.remove_container("consul")
     host.engine.remove_volume(consul.VOLUME)

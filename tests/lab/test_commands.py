@@ -28,6 +28,7 @@ TASKS = (
     "doctor",
     "init",
     "inventory-schema",
+    "leave-tunnel",
     "migrate",
     "networks",
     "plan-overlay",
@@ -35,10 +36,12 @@ TASKS = (
     "prove-services",
     "remove-host",
     "repair",
+    "replace-address",
     "replace-host",
     "rotate-certificates",
     "rotate-gossip-key",
     "rotate-join-tokens",
+    "rotate-tunnel-keys",
     "rotate-unlock-key",
     "show-inventory",
     "status",
@@ -206,6 +209,8 @@ def test_the_status_of_an_overlay(deployed):
         "registered": True,
         "sees": 2,
         "store": "-",
+        "tunnel": "",
+        "tunnel_whole": True,
     }
     ran = deployed.fab("backends").ok()
     assert [line.rstrip() for line in ran.out.splitlines()] == [

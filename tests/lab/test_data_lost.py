@@ -39,6 +39,8 @@ def apps(bed):
     finally:
         on_all(lambda name: bed.do(name, REMOVE))
         bed.do("host1", "docker network rm second third || true")
+        # What the engines remember of these tests would mislead those that come behind.
+        bed.make_clean()
 
 
 REMOVE = "docker ps -aq --filter name=^app- --filter name=^new- | xargs -r docker rm -f"

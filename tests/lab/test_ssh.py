@@ -99,7 +99,8 @@ def test_a_sudo_that_wants_a_terminal_and_the_remedy_that_is_told(bed):
 
 
 def test_a_firewall_that_limits_connections(bed):
-    bed.undo.append(lambda: bed.do("host1", "ufw --force reset"))
+    bed.do("host1", "cp -p /etc/default/ufw /root/ufw")
+    bed.undo.append(lambda: bed.do("host1", "ufw --force reset; mv /root/ufw /etc/default/ufw"))
     bed.do("host1", "ufw default allow; ufw limit 22/tcp; ufw --force enable")
     try:
         for _ in range(6):

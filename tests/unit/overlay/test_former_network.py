@@ -45,6 +45,7 @@ def session(tmp_path, plan):
         lock=SimpleNamespace(check=lambda host: None),
         keys=lambda at="": FakeStore(),
         unstarted=[],
+        record=lambda record: None,
     )
 
 

@@ -39,7 +39,8 @@ def sshd():
                     transport = paramiko.Transport(listening.accept()[0])
                     transport.add_server_key(paramiko.ECDSAKey.generate(bits=bits))
                     serving.append(transport)
-                    transport.start_server(server=Everybody())
+                    # Without an event it waits, and raises if a quick client has hung up by then.
+                    transport.start_server(threading.Event(), Everybody())
 
         serving: list[paramiko.Transport] = []
         thread = threading.Thread(target=serve, daemon=True)
