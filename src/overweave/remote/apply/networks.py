@@ -8,7 +8,14 @@ from collections.abc import Mapping
 from ipaddress import IPv4Network
 from typing import Any
 
-from overweave.core.errors import EngineError, Interrupted, OverweaveError, Refused, StoreError
+from overweave.core.errors import (
+    DeadlineExceeded,
+    EngineError,
+    Interrupted,
+    OverweaveError,
+    Refused,
+    StoreError,
+)
 from overweave.core.protocols import Engine, unless_gone
 from overweave.core.waiting import wait_until
 from overweave.remote.facts.networks import NONE_HERE
@@ -27,7 +34,7 @@ from overweave.remote.steps import (
 )
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
-from .engine_retry import retry
+from .engine_retry import RETRY_SECONDS, retry
 from .world import World
 
 MASK_SECONDS = 5.0
@@ -38,8 +45,18 @@ NOT_CONNECTED = "is not connected to"
 
 def create_network(step: CreateNetwork, world: World) -> None:
     engine = world.engine(step.host)
+
+    def scopes() -> list[object]:
+        return [network.get("Scope") for network in engine.networks() if network["Name"] == step.name]
+
+    listed = scopes()
+    if "swarm" in listed:
+        # For a moment, an engine still lists its own copy of a network that the swarm has removed.
+        with contextlib.suppress(DeadlineExceeded):
+            wait_until(lambda: not scopes(), what="", seconds=RETRY_SECONDS, clock=world.clock)
+        listed = scopes()
     # A store that was away comes back with its networks.
-    if not any(network["Name"] == step.name for network in engine.networks()):
+    if not listed:
         retry(lambda: engine.create_network(step.spec), world)
 
 
