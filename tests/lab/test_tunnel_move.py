@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 import signal
 import time
 from contextlib import contextmanager
@@ -13,6 +14,8 @@ from tests.lab import drill
 from tests.lab.bed import GREEN, NET, NOTHING_TO_DO, SLOT, bed_of, changes, differences, fresh
 from tests.lab.counter import SERVER, counting
 from tests.lab.test_tunnel import CLEAR, packages
+
+from overweave.lab import Lab
 
 pytestmark = pytest.mark.lab
 STRICT = "sysctl -qw net.ipv4.conf.all.rp_filter={0} net.ipv4.conf.eth0.rp_filter={0}"
@@ -146,3 +149,18 @@ def test_each_backend_leaves_a_tunnel_that_it_began_in(three):
     assert three.deploy().out == NOTHING_TO_DO
     status = json.loads(three.fab("status", "--json", "-").ok().out)
     assert [host["advertise"] for host in status["hosts"]] == [host.address for host in three.hosts]
+
+
+@pytest.mark.long
+def test_a_swarm_that_has_moved_gets_a_smaller_network_and_a_new_machine(tmp_path):
+    name, subnet = f"m{SLOT}", f"10.99.{20 + SLOT}.0/24"
+    with bed_of(fresh(name, hosts=3, subnet=subnet, engines=["28"]), tmp_path) as bed:
+        bed.deploy().ok()
+        bed.deploy("--encrypt", "--batch", "100%").ok()
+        assert GREEN in bed.deploy("--replace-network", "--mtu", "1420").ok().out
+        assert "MTU" not in bed.fab("doctor").ok().out
+        bed.lab.host("host3").erase()
+        Lab.up(name, hosts=3, subnet=subnet, engines=["28"])
+        shutil.copy(bed.lab.known_hosts, bed.home / ".ssh/known_hosts")
+        assert re.search(CLEAR, bed.fab("replace-host", "host3", "--yes").ok().out)
+        assert len(bed.do("host3", "docker node ls -q --filter role=manager").split()) == 3

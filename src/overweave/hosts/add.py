@@ -15,6 +15,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from dataclasses import replace
 
 from overweave.overlay import changes, deploy
 from overweave.overlay.doctor import repair
@@ -24,9 +25,13 @@ from overweave.remote.steps import Plan
 from .change import Before, Change
 
 
-def make_add(session: Session, names: Collection[str]) -> Plan:
-    """What adding these hosts would do. Raises `Refused` with everything that prevents it."""
+def make_add(session: Session, names: Collection[str], removed: Collection[str] = ()) -> Plan:
+    """What adding these hosts would do. Raises `Refused` with everything that prevents it.
+    ``removed``: the ids of nodes that their swarm will have forgotten by then."""
     checked, facts = deploy.preflight(session)
+    if facts.swarm and removed:
+        nodes = {id_: node for id_, node in facts.swarm.nodes.items() if id_ not in removed}
+        facts = replace(facts, swarm=replace(facts.swarm, nodes=nodes))
     return deploy.make_deployment(session, facts, checked=checked, about=names)
 
 
