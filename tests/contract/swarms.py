@@ -212,12 +212,12 @@ class SwarmPart:
         self.node = swarm.add(self._where, address, role)
         self.wire[f"{address}:2377"] = swarm
 
-    def take_over_swarm(self, address):
+    def take_over_swarm(self, address, *, port=2377, data_path=""):
         with self._call("taking over the swarm") as refuse:
             if self.swarm is None:
                 self._enter(FakeSwarm(), address, "manager")
             swarm = self._managed(refuse)
-            assert address == self._address
+            assert (address, port, data_path or address) == (self._address, 2377, address)
             for id_, node in swarm.nodes.items():
                 if id_ != self.node:
                     node["Spec"] = {**node["Spec"], "Role": "worker"}
@@ -227,7 +227,8 @@ class SwarmPart:
         with self._call("reading the join token") as refuse:
             return Secret(self._managed(refuse).tokens["manager" if manager else "worker"])
 
-    def join_swarm(self, address, remotes, token):
+    def join_swarm(self, address, remotes, token, *, port=2377, data_path="", availability=""):
+        assert (port, data_path or address, availability or "active") == (2377, address, "active")
         with self._call("joining the swarm") as refuse:
             if self.swarm is not None:
                 refuse(503, IN_ONE)
@@ -286,7 +287,9 @@ class SwarmPart:
                 refuse(404, f"service {id_} not found")
             return self.swarm.services[id_]
 
-    def tasks(self, service):
+    def tasks(self, service=""):
+        if not service:
+            return [task for one in self.services() for task in self.tasks(one["ID"])]
         with self._call(f"listing the tasks of service {service}") as refuse:
             mode = self._managed(refuse).services[service]["Spec"]["EndpointSpec"]["Mode"]
             status = {"State": "running", "PortStatus": {}}

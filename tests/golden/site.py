@@ -49,8 +49,8 @@ from overweave.remote.facts.store.backup_timer import BackupUnit
 from overweave.remote.facts.store.service import MADE_FROM, StoreService
 from overweave.remote.facts.swarm.contents import Contents, Service
 from overweave.remote.facts.swarm.contents import Joined as OnNetwork
+from overweave.remote.facts.swarm.nodes import Cluster, Node, SwarmFacts
 from overweave.remote.facts.swarm.nodes import Member as Joined
-from overweave.remote.facts.swarm.nodes import Node, SwarmFacts
 from overweave.remote.facts.tunnel import INTERFACE, RunningTunnel, Tools, TunnelFacts, TunnelPeer
 from overweave.remote.gossip.islands import View
 from overweave.remote.gossip.messages import Member
@@ -287,6 +287,7 @@ class Site:
         self.wanted = wanted or inventory_of(3)
         self.boxes = {n: Box(n, its["address"]) for n, its in self.wanted["hosts"].items()}
         self.shared: dict = {}
+        self.pool = "10.0.0.0/8"
         self.leader = True
         self.granted = False
         self.islands = [list(self.boxes)]
@@ -371,7 +372,7 @@ class Site:
         alive = [id_ for id_ in self.nodes if self._alive(id_)]
         leader = next(id_ for id_ in alive if self.nodes[id_]["role"] == "manager")
         nodes = {id_: self._node(id_, id_ in alive, id_ == leader) for id_ in self.nodes}
-        return SwarmFacts(nodes, contents=self._contents())
+        return SwarmFacts(nodes, Cluster(pools=(self.pool,)), contents=self._contents())
 
     def _contents(self):
         on = {f"id of {name}" for name, its in self.shared.items() if its[1] == "swarm"}
@@ -613,7 +614,9 @@ class Site:
                 assert not self.nodes, "there is a swarm already"
                 assert step.address == box.at
                 self._join(box, manager=True)
-                self.shared = self.shared | {"ingress": ["overlay", "swarm", ["10.0.0.0/24"], {}, False]}
+                self.pool = step.pool or "10.0.0.0/8"
+                first = f"{self.pool.partition('/')[0]}/24"
+                self.shared = self.shared | {"ingress": ["overlay", "swarm", [first], {}, False]}
             case ResizeIngress():
                 driver, scope, subnets, _, joinable = self.shared["ingress"]
                 options = {MTU_OPTION: str(step.mtu)}

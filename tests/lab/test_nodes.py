@@ -35,8 +35,9 @@ def begun(clean):
 
 
 def test_a_swarm_is_taken_as_it_is_and_what_is_wrong_with_it_is_told_with_what_mends_it(begun):
-    """A drained node forbids the deployment; the one host that is to join does so where the others are."""
-    refused = begun.deploy("--backend", "swarm")
+    """A drained node leaves two hosts without a pair; the one host that is to join does so where the others
+    are."""
+    refused = begun.deploy("--backend", "swarm", "-H", "host1,host2")
     assert refused.status == 4, refused
     remedy = "docker node update --availability active host1"
     assert "host1: its node is set to drain" in refused.said

@@ -47,7 +47,11 @@ def test_no_listed_network_is_made_that_could_not_be_proven():
     network = WantedNetwork("blue", "overlay", ("host1", "host2", "host3"))
     its = replace(overlay.site.fleet, networks=(network,))
     plan = make_plan(Stage("networks", (CreateNetwork("host1", "listed", "blue", {}),)))
-    (refused,) = declared_run._refuse_closed_nodes(overlay.live().facts.with_fleet(its), plan)
+    assert declared_run._refuse_closed_nodes(overlay.live().facts.with_fleet(its), plan) == [], (
+        "a pair is left"
+    )
+    overlay.nodes[3] = {"availability": "pause"}
+    refused, _ = declared_run._refuse_closed_nodes(overlay.live().facts.with_fleet(its), plan)
     assert (refused.host, refused.hint) == ("host2", OPENS)
     assert declared_run._refuse_closed_nodes(overlay.live().facts.with_fleet(its), make_plan()) == []
 

@@ -128,7 +128,7 @@ def test_two_of_one_address_are_refused():
 
 def test_nothing_of_it_is_needed_between_the_hosts_and_status_says_where_it_is():
     site = Site(inventory_of(3) | {"store": {"external": "10.9.9.9:8501"}})
-    assert needs(site.fleet) == GOSSIP
+    assert needs(site.facts()) == GOSSIP
     assert (site.fleet.servers, site.fleet.agents) == ((), ())
     assert summarize(site.facts()).store.startswith("Consul at 10.9.9.9:8501, leader 10.9.9.9:8300")
 

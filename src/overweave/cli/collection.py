@@ -12,7 +12,8 @@ from invoke.collection import Collection
 from . import find_runbooks
 
 TASKS = {
-    "overlay": ("deploy-overlay", "preflight", "validate-overlay", "plan-overlay", "destroy-overlay"),
+    "overlay": ("deploy-overlay", "preflight", "validate-overlay", "plan-overlay"),
+    "destroy": ("destroy-overlay",),
     "status": ("status", "audit", "consul-ui"),
     "hosts": ("add-host", "remove-host", "replace-host"),
     "replace_address": ("replace-address",),

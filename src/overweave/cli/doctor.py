@@ -19,7 +19,7 @@ from overweave.overlay.doctor import examine
 from overweave.overlay.doctor import repair as doctor_repair
 from overweave.overlay.doctor.endpoints import GONE
 from overweave.overlay.doctor.fault import Checkup
-from overweave.overlay.doctor.plan import plan_repair, steps_for_lost_hosts
+from overweave.overlay.doctor.plan import returning, steps_for_lost_hosts
 from overweave.overlay.doctor.silent import with_silent
 from overweave.overlay.restarts import told_of_deleted
 from overweave.remote.steps import DisconnectEndpoint, Plan, RejoinNetwork, RestartEngine
@@ -94,7 +94,7 @@ def repair(
     with run.session(c, **hosts, progress=progress, task="repair", only_looks=dry_run) as session:
         if dry_run:
             checkup, facts = examine.examine(session)
-            plan = plan_repair(facts, checkup.faults, leaves.named)
+            plan = doctor_repair.next_plan(session, facts, checkup, leaves.named)
             report = Group(text.checkup(checkup), text.plan(plan, session.fleet.names))
             run.show(report, data.plan(plan) | {"findings": data.checkup(checkup)["findings"]}, json)
             return
@@ -135,6 +135,8 @@ def repair(
 
 def stops(plan: Plan) -> str:
     """Says what a plan stops, before somebody is asked."""
+    if host := returning(plan):
+        return f"This changes the node of {host} in the swarm, and the networks of its containers."
     restarts = [step for step in plan.steps if isinstance(step, RestartEngine)]
     rejoins = [step for step in plan.steps if isinstance(step, RejoinNetwork)]
     stops = [

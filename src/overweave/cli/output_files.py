@@ -59,7 +59,7 @@ class Reports:
 
         now = datetime.now(UTC)
         if missing is not None:
-            result = replace(result, hosts=missing.hosts)
+            result = replace(result, hosts=tuple(host for host in missing.hosts if host not in result.closed))
             more |= not_asked.data(missing)
         writers: dict[str, Callable[[], str]] = {
             "json": lambda: as_json(data.matrix(result) | more),

@@ -10,9 +10,8 @@ from invoke.exceptions import Exit
 
 from overweave.cli.report import data, not_asked, text
 from overweave.core.errors import Refused, UsageError
-from overweave.core.model import Batch, Fleet
+from overweave.core.model import Batch
 from overweave.core.not_asked import NotAsked, were_not_asked
-from overweave.hosts import destroy
 from overweave.overlay import deploy as pipeline
 from overweave.overlay import restarts
 from overweave.overlay import validate as overlay_validate
@@ -20,7 +19,6 @@ from overweave.overlay.doctor.silent import silent
 from overweave.overlay.proof.choice import PATIENCE, choose
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
-from overweave.overlay.swarm_mode import staying
 from overweave.remote.steps import Plan, RemoveNetwork
 
 from . import fleet as choice
@@ -283,50 +281,3 @@ def change_network(
             return
         stages = data.plan(deployment.plan)["stages"]
         conclude(deployment.matrix, files, progress, changed=bool(deployment.plan), plan=stages)
-
-
-@cluster_task(name="destroy-overlay")
-def destroy_overlay(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    network: str | None = None,
-    yes: bool = False,
-    dry_run: bool = False,
-) -> None:
-    """
-    Remove the overlay, and leave the hosts as they were.
-
-    Removes the network, Consul with its data, the drop-in of docker.service, and images that Overweave
-    brought. Refuses while a container of yours is on the network, running or not: then nothing is removed. A
-    swarm that you use for anything else stays.
-
-    Example: fab destroy-overlay -H host1,host2 --yes
-    """
-    progress = run.Progress()
-    with run.session(
-        c, **hosts, progress=progress, task="destroy-overlay", only_looks=dry_run, network=network
-    ) as session:
-        facts = destroy.look_at_overlay(session)
-        plan = destroy.make_teardown(session, facts)
-        if not plan:
-            text.console().print("nothing to do: nothing of Overweave is here")
-            return
-        text.console().print(text.plan(plan, session.fleet.names))
-        for line in staying.describe_staying(facts):
-            text.console().print(line)
-        if dry_run:
-            return
-        question = [f"This removes the overlay from {_some_hosts(session.fleet)}."]
-        run.confirm(" ".join([*question, *restarts.told_of_deleted(plan)]), yes=yes)
-        destroy.tear_down(session, plan)
-        text.console().print(f"the overlay is removed from {_some_hosts(session.fleet)}")
-        if (store := session.fleet.store).external:
-            text.console().print(
-                f"what engines have written under docker/ stays in the Consul at {store.place}: "
-                "others may use it"
-            )
-
-
-def _some_hosts(fleet: Fleet) -> str:
-    names = ", ".join(fleet.names[:5])
-    return names if len(fleet.names) <= 5 else f"{names} and {len(fleet.names) - 5} more"

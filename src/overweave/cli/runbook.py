@@ -21,6 +21,7 @@ from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from . import session as run
 from .backends import backends
 from .bench import bench_overlay
+from .destroy import destroy_overlay
 from .doctor import doctor, repair
 from .engines import one_by_one, outcome, restart_engines, show, upgrade_engines
 from .executor import FleetContext, cluster_task
@@ -28,7 +29,7 @@ from .hosts import GONE, add_host, remove_host, replace_host
 from .migrate import leave_store, migrate
 from .networks import apply_networks, networks
 from .options import HELP
-from .overlay import change_network, deploy_overlay, destroy_overlay, end_with, preflight, validate_overlay
+from .overlay import change_network, deploy_overlay, end_with, preflight, validate_overlay
 from .replace_address import replace_address
 from .services import prove_services
 from .session import Progress, confirm, session

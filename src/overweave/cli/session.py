@@ -119,10 +119,7 @@ def session(
     continues without hosts that don't answer, and ends with `NOT_ASKED`.
     """
     progress = progress or Progress()
-    if inventory and inventory.startswith(VAGRANT):
-        progress("", "asking Vagrant for its machines")
-    # If the user gives an ssh configuration, host1 in it must not be taken for host1 of a lab.
-    wanted = fleet(c.host_names, inventory, may_be_lab=not c.own_ssh_config, **changes)
+    wanted = fleet_of(c, inventory, progress, **changes)
     with session_of(
         c,
         wanted,
@@ -134,6 +131,14 @@ def session(
         goes_on=goes_on,
     ) as opened:
         yield opened
+
+
+def fleet_of(c: FleetContext, inventory: str | None, progress: Progress, **changes: Any) -> Fleet:
+    """The fleet that the command line asks for."""
+    if inventory and inventory.startswith(VAGRANT):
+        progress("", "asking Vagrant for its machines")
+    # If the user gives an ssh configuration, host1 in it must not be taken for host1 of a lab.
+    return fleet(c.host_names, inventory, may_be_lab=not c.own_ssh_config, **changes)
 
 
 @contextlib.contextmanager

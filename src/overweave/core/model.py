@@ -341,5 +341,6 @@ def spec_digest(spec: Mapping[str, object]) -> str:
     return hashlib.sha256(json.dumps(spec, sort_keys=True).encode()).hexdigest()[:16]
 
 
+MANAGER_PORT = 2377
 VXLAN_PORT = 4789
 """The standard UDP port of VXLAN."""

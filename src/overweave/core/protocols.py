@@ -12,7 +12,7 @@ from typing import Any, ParamSpec, Protocol, TypeVar
 
 from .command import Change, Query, Result, Secret
 from .errors import EngineError
-from .model import Archive, Host
+from .model import MANAGER_PORT, Archive, Host
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -110,8 +110,8 @@ class EngineReader(Protocol):
     def service(self, id_: str) -> Json:
         """Raises `EngineError` (404) if there is none."""
 
-    def tasks(self, service: str) -> list[Json]:
-        """The tasks of a service that are supposed to run, each on its node."""
+    def tasks(self, service: str = "") -> list[Json]:
+        """The tasks of a service, or of all, that are supposed to run, each on its node."""
 
     def secrets(self) -> list[Json]:
         """The secrets of its swarm, without their values. Raises like `nodes`."""
@@ -172,15 +172,26 @@ class Engine(EngineReader, Protocol):
         """Create a swarm. ``address`` is where others reach this engine, and ``port`` VXLAN's. ``pool``, if
         not "", is the CIDR range for networks that are created without a subnet."""
 
-    def take_over_swarm(self, address: str) -> None:
+    def take_over_swarm(self, address: str, *, port: int = MANAGER_PORT, data_path: str = "") -> None:
         """Make this manager the only one of its swarm, with all the state that it has
         (``docker swarm init --force-new-cluster``). An engine outside any swarm would create a new one."""
 
     def join_token(self, *, manager: bool) -> Secret:
         """The token with which an engine joins this manager's swarm."""
 
-    def join_swarm(self, address: str, remotes: Sequence[str], token: Secret) -> None:
-        """Join the swarm of the managers at ``remotes``, and wait until that is done."""
+    def join_swarm(
+        self,
+        address: str,
+        remotes: Sequence[str],
+        token: Secret,
+        *,
+        port: int = MANAGER_PORT,
+        data_path: str = "",
+        availability: str = "",
+    ) -> None:
+        """Join the swarm of the managers at ``remotes``, and wait until that is done. As a manager, the
+        engine listens at ``port``. It takes VXLAN at ``data_path``, or at ``address`` without one. Without an
+        ``availability``, it is active."""
 
     def leave_swarm(self) -> None:
         """Works even for the last manager. No error if the engine is in no swarm."""

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import shlex
+from collections.abc import Callable, Sequence
+
 from overweave.core.command import query
-from overweave.core.errors import EngineSilent, FleetError, OverweaveError, refuse
+from overweave.core.errors import EngineSilent, FleetError, OverweaveError, Refused, refuse
 from overweave.core.findings import refusals
 from overweave.core.not_asked import unanswered
 from overweave.core.parallel import each
@@ -11,6 +14,7 @@ from overweave.networks.declared.removal import carries_listed, removal, without
 from overweave.overlay.addresses import addresses
 from overweave.overlay.changes import world
 from overweave.overlay.cluster_store import teardown as store_teardown
+from overweave.overlay.cluster_store.placement import servers_known_to
 from overweave.overlay.deploy import ROUNDS, still_different
 from overweave.overlay.look import look
 from overweave.overlay.occupied import in_use, unreached
@@ -20,13 +24,16 @@ from overweave.overlay.session import Session
 from overweave.overlay.swarm_mode import deploy as swarm
 from overweave.overlay.swarm_mode import staying
 from overweave.overlay.swarm_mode import teardown as swarm_teardown
+from overweave.overlay.swarm_mode.nodes import foreign_nodes, member_of
 from overweave.overlay.tunnel.phases import remove_unused
 from overweave.remote.apply.run import apply
 from overweave.remote.facts import networks
 from overweave.remote.facts.docker_unit import DROP_IN, DROP_IN_FOLDER, FORMER_DROP_IN, STORE_FLAG
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import Plan
+from overweave.remote.facts.parsing import ipv4
+from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
+from overweave.remote.steps import Plan, some
 
 ON_ITS_OWN = f"rm {DROP_IN_FOLDER}/*-overweave.conf; systemctl daemon-reload; systemctl restart docker"
 """The command that lets an engine go on without a store that does not answer (measured with 20.10.5)."""
@@ -53,18 +60,51 @@ def look_at_overlay(session: Session) -> FleetFacts:
         raise
 
 
-def make_teardown(session: Session, facts: FleetFacts) -> Plan:
-    """Everything that a teardown removes, in order.
+def make_teardown(session: Session, facts: FleetFacts, *, alone: bool = False) -> Plan:
+    """Everything that a teardown removes, in order. ``alone``: all that are `absent` are known to be dead.
 
     Raises `Refused` if only some of the overlay's hosts were named, if a migration is under way, and if
     users' containers are on the overlay.
     """
     refuse(refusals(migration.under_way(facts)))
+    try:
+        return _make_teardown(session, facts, alone=alone)
+    except (Refused, FleetError) as e:
+        if not alone and (addresses_ := absent(facts)):
+            e.also.append(if_gone(list(addresses_), session.fleet.names))
+        raise
+
+
+def absent(facts: FleetFacts) -> dict[str, int]:
+    """Addresses of the overlay's machines that were not named and may be dead, each with a port of its
+    engine."""
+    hosts = facts.hosts.values()
+    if facts.swarm and facts.swarm.leader:
+        known = {node.address: GOSSIP_PORT for node in foreign_nodes(facts) if not node.ready}
+    elif facts.fleet.in_swarm:
+        known = {address: port for host in hosts for address, port in member_of(host).managers.items()}
+    elif facts.fleet.store.external:
+        known = {}
+    else:
+        engines = (node.rpartition(":")[0] for node in (facts.store.nodes if facts.store else ()))
+        known = dict.fromkeys((*engines, *(a for host in hosts for a in servers_known_to(host))), GOSSIP_PORT)
+    own = {str(a.ip) for host in hosts for interface in host.interfaces.all for a in interface.addresses}
+    own |= {address for host in hosts for address in (host.advertised, member_of(host).address)}
+    return {address: known[address] for address in sorted(known.keys() - own) if ipv4(address)}
+
+
+def if_gone(dead: Sequence[str], left: Sequence[str]) -> str:
+    """The advice for hosts that may never come back."""
+    command = shlex.join(("fab", "destroy-overlay", "--dead", ",".join(dead), "-H", ",".join(left)))
+    return f"-> if {some(dead)} {'are' if dead[1:] else 'is'} gone for good: `{command}`"
+
+
+def _make_teardown(session: Session, facts: FleetFacts, *, alone: bool) -> Plan:
     if session.fleet.in_swarm:
         if begin := swarm.start_engines(facts):
             return begin
         listed, facts = _without_listed(session, facts)
-        refuse(staying.refusals(facts))
+        refuse([] if alone else staying.refusals(facts))
         plan = swarm_teardown.teardown(facts)
         refuse(in_use(facts, plan))
         return Plan(listed.stages + plan.stages + remove_unused(facts, plan).stages)
@@ -72,9 +112,9 @@ def make_teardown(session: Session, facts: FleetFacts) -> Plan:
     nodes = frozenset(a.node for a in advertise.values())
     # An external store stays as it is, together with the other engines that use it.
     others = [] if session.fleet.store.external else store.others(facts, nodes)
-    refuse(refusals([*store.elsewhere(facts), *others]))
+    refuse([] if alone else refusals([*store.elsewhere(facts), *others]))
     listed, facts = _without_listed(session, facts)
-    plan = store_teardown.teardown(facts)
+    plan = store_teardown.teardown(facts, alone=alone)
     refuse(in_use(facts, plan))
     refuse(unreached(facts, plan, lambda name: session.hosts[name].engine))
     return Plan(listed.stages + plan.stages + remove_unused(facts, plan).stages)
@@ -100,7 +140,7 @@ def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFac
     return reconciliation.plan, without_listed(facts)
 
 
-def tear_down(session: Session, plan: Plan) -> None:
+def tear_down(session: Session, plan: Plan, make: Callable[[Session, FleetFacts], Plan]) -> None:
     """Carry out a teardown, and look again until nothing is left: a stopped engine has to start first."""
     left = plan
     if session.fleet.in_swarm:
@@ -109,6 +149,6 @@ def tear_down(session: Session, plan: Plan) -> None:
         if not left:
             return
         apply(left, world(session))
-        left = make_teardown(session, look_at_overlay(session))
+        left = make(session, look_at_overlay(session))
     if left:
         raise still_different(left)

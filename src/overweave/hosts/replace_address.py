@@ -12,13 +12,12 @@ from overweave.overlay.look_closer import look_closer
 from overweave.overlay.preflight import firewall, paths, tunnel
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
+from overweave.overlay.swarm_mode import rejoin
 from overweave.overlay.swarm_mode.managers import manager_of, running_engine
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.rejoin import look_at_seats, read_note
 from overweave.remote.steps import Plan
-
-from . import rejoin_swarm
 
 COST = (
     "its containers run on, and are off the swarm's networks for some seconds; tasks of services start anew"
@@ -38,14 +37,14 @@ def make_plan(session: Session, facts: FleetFacts, name: str) -> Plan:
         raise Refused("its engine is down", host=name, hint="`systemctl start docker` there")
     if host.rejoining:
         note = read_note(session.hosts[name])
-    elif host.advertised == rejoin_swarm.new_address(facts, name):
+    elif host.advertised == rejoin.new_address(facts, name):
         return Plan()
     else:
-        note = rejoin_swarm.make_note(facts, name, look_at_seats(session.hosts[name], engine))
+        note = rejoin.make_note(facts, name, look_at_seats(session.hosts[name], engine))
     # A host that has left must be able to come back.
-    then = look_closer(session, rejoin_swarm.as_left(facts, name))
+    then = look_closer(session, rejoin.as_left(facts, name))
     refuse(refusals([f for check in (firewall.rules, paths.paths, tunnel.ways) for f in check(then)]))
-    return rejoin_swarm.rejoin(replace(facts, survey=then.survey), name, note)
+    return rejoin.rejoin(replace(facts, survey=then.survey), name, note)
 
 
 def carry_out(session: Session, plan: Plan) -> Matrix:

@@ -75,6 +75,9 @@ def choose_addresses(
             choice = Advertise(interface.name, reached_at, interface.mtu, reached_at)
         else:
             choice = _in_subnet_of_all(name, interfaces, owners, hosts)
+            # The others reach this node at its router, so it may share no subnet with them.
+            if isinstance(choice, Refused) and name in nodes:
+                choice = _way_out(interfaces) or choice
         if isinstance(choice, Refused):
             refused.append(choice)
         else:

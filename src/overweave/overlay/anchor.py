@@ -16,6 +16,7 @@ from typing import Any
 
 from overweave.core.model import ANCHOR_LABEL, OWN_LOG, SPEC_LABEL, Fleet, spec_digest
 from overweave.core.names import container_name, valid_name
+from overweave.overlay.swarm_mode.nodes import sitting_out
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Container, Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -58,9 +59,12 @@ def anchors(facts: FleetFacts, *, gone: bool, anew: bool) -> list[RemoveContaine
     """
     fleet = facts.fleet
     steps: list[RemoveContainer | RunContainer] = []
-    wanted = spec(fleet)
+    wanted, closed = spec(fleet), sitting_out(facts)
     for host in fleet.names:
         old = () if gone else existing_anchors(fleet, facts.hosts[host].engine)
+        if host in closed:
+            steps += (RemoveContainer(host, f"its node is set to {closed[host]}", c.name) for c in old)
+            continue
         good = [
             c
             for c in old

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 
 from overweave.core.errors import ConnectionProblem, NoWayToPorts
@@ -19,8 +19,9 @@ from overweave.remote.facts.store import service as store_service
 from overweave.remote.facts.store.external import External
 from overweave.remote.facts.store.remembered import Remembered
 
-from .addresses import addresses, vxlan_port
+from .addresses import Advertise, addresses, vxlan_port
 from .session import Session
+from .swarm_mode.endpoints import control_addresses, routers
 from .tunnel.connections import connected, is_stale
 from .tunnel.move import unrouted
 from .tunnel.survey import look_before_tunnel
@@ -73,17 +74,24 @@ def measure_paths(
     The hosts' advertise addresses must be known. ``meanwhile`` is called for each host while its program
     starts.
     """
-    advertise, _ = addresses(facts)
-    return pairs.measure(
-        session.hosts,
-        {name: a.address for name, a in advertise.items()},
-        listens(facts),
-        mtu=mtu,
-        vxlan=vxlan_port(facts),
-        clock=session.clock,
-        cancel=session.cancel,
-        meanwhile=meanwhile,
-    )
+
+    def between(own: Mapping[str, Advertise], *, ports: bool, control: bool = False) -> PairFacts:
+        return pairs.measure(
+            session.hosts,
+            {name: a.address for name, a in own.items()},
+            listens(facts) if ports else {},
+            mtu=min(a.mtu for a in own.values()) if control else mtu,
+            vxlan=vxlan_port(facts),
+            clock=session.clock,
+            cancel=session.cancel,
+            meanwhile=meanwhile if ports else lambda host: None,
+            routers={name: (address, 0) for name, address in routers(facts, control=control).items()},
+        )
+
+    data, control = addresses(facts)[0], control_addresses(facts)
+    if data == control:
+        return between(data, ports=True)
+    return between(data, ports=False).with_ports_of(between(control, ports=True, control=True))
 
 
 def remember(session: Session, facts: FleetFacts) -> dict[str, Remembered]:

@@ -12,6 +12,7 @@ from overweave.overlay.proof.choice import Choice
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.place import refuse_one, refuse_without_network, stands
 from overweave.overlay.proof.run import prove
+from overweave.overlay.swarm_mode.nodes import sitting_out
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -35,7 +36,7 @@ def validate(session: Session, choice: Choice) -> Matrix:
     refuse_one(session)
     facts = look(session)
     refuse_without_network(session, facts, choice)
-    new = choice.fresh or len(stands(facts)) < len(session.fleet.names)
+    new = choice.fresh or len(stands(facts) | sitting_out(facts)) < len(session.fleet.names)
     if bridges := gateway_bridge.make_bridge_first(Plan(), facts, session.fleet.names if new else ()):
         apply(bridges, world(session))
     with probing(session, facts, new=new):

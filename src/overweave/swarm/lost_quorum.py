@@ -5,17 +5,18 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from overweave.core.errors import ConnectionProblem, NoWayToPorts, UsageError, refuse
+from overweave.core.errors import UsageError, refuse
 from overweave.core.findings import Finding, error, refusals, warning
 from overweave.core.model import Fleet
-from overweave.core.parallel import each
 from overweave.overlay import changes, restarts
+from overweave.overlay.answering import answering
 from overweave.overlay.cluster_store.placement import default_servers
 from overweave.overlay.look import look, look_for_swarm
 from overweave.overlay.network import users_containers
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
-from overweave.overlay.swarm_mode.phases import PORT, remove_node
+from overweave.overlay.swarm_mode.endpoints import manager_ports
+from overweave.overlay.swarm_mode.phases import remove_node
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -52,21 +53,9 @@ def make_recovery(session: Session, host: str) -> Planned:
     if alone(facts, host):
         return Planned((), Plan())
     others = elsewhere(facts)
-
-    def answers(address: str) -> bool:
-        try:
-            session.hosts[host].stream(address, PORT).close()
-        except NoWayToPorts:
-            raise
-        except ConnectionProblem:
-            return False
-        return True
-
-    results = each(others, answers, cancel=session.cancel).all()
-    answering = [address for address in others if results[address]]
     engine = facts.hosts[host].engine
     locks = isinstance(engine, Engine) and swarm.locks(session.hosts[host], engine.root)
-    problems = findings(facts, host, answering, locks=locks)
+    problems = findings(facts, host, answering(session, host, others), locks=locks)
     refuse(refusals(problems))
     return Planned(problems, plan(facts, host), tuple(others))
 
@@ -97,16 +86,16 @@ def survivors(facts: FleetFacts) -> dict[str, str]:
     managers = {}
     for name in facts.fleet.names:
         member = _member(facts, name)
-        if member.there and (member.manager or f"{member.address}:{PORT}" in member.remotes):
+        if member.there and (member.manager or member.address in member.managers):
             managers[name] = member.address
     return managers
 
 
-def elsewhere(facts: FleetFacts) -> list[str]:
-    """Addresses of the swarm's other managers, as the remaining ones know them."""
+def elsewhere(facts: FleetFacts) -> dict[str, int]:
+    """The ports of the swarm's other managers by address, as the remaining ones know them."""
     left = survivors(facts)
-    known = {remote.rpartition(":")[0] for name in left for remote in _member(facts, name).remotes}
-    return sorted(known - {*left.values()})
+    known = {address: port for name in left for address, port in _member(facts, name).managers.items()}
+    return {address: known[address] for address in sorted(known.keys() - left.values())}
 
 
 def alone(facts: FleetFacts, host: str) -> bool:
@@ -213,8 +202,9 @@ def plan(facts: FleetFacts, host: str) -> Plan:
     again: tuple[Stage, ...] = ()
     if engine.member.active:
         again = restart(facts, host)
-    address = survivors(facts)[host]
-    return make_plan(Stage("recovery", (TakeOverSwarm(host, ALONE, address),)), *again)
+    kept = facts.hosts[host].node_certificate
+    at = survivors(facts)[host], manager_ports(facts)[host], kept.data_path if kept else ""
+    return make_plan(Stage("recovery", (TakeOverSwarm(host, ALONE, *at),)), *again)
 
 
 def restart(facts: FleetFacts, host: str) -> tuple[Stage, ...]:

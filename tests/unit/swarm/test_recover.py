@@ -62,7 +62,7 @@ def test_one_manager_goes_on_alone_and_its_engine_restarts():
         "  -> if it comes back, run `docker swarm leave --force` on it, then `fab add-host`"
         for address in GONE
     ]
-    assert lost_quorum.elsewhere(left.facts) == [*GONE]
+    assert lost_quorum.elsewhere(left.facts) == dict.fromkeys(GONE, 2377)
     assert list(lines(lost_quorum.plan(left.facts, "host1"))) == [
         "-- recovery",
         "host1: make its engine the only manager of the swarm (--force-new-cluster) [destructive] (too few "

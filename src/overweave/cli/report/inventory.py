@@ -296,7 +296,7 @@ def _other_overlays(host: str, facts: FleetFacts, wanted: Fleet) -> Iterator[str
     if not isinstance(engine, Engine):
         return
     for network in engine.networks:
-        if network.driver == "overlay" and network.name not in (wanted.network.name, "ingress"):
+        if network.driver == "overlay" and network.name != wanted.network.name and not network.is_ingress:
             yield one_line(f"{network.name} {', '.join(network.subnets)} ({network.scope})", 200)
 
 

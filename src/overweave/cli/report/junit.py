@@ -94,6 +94,8 @@ def _properties(result: Matrix, plane: str, check: str) -> Mapping[str, str]:
         "vni": " ".join(sorted({str(evidence.vni) for evidence in result.evidence.values()})),
         "left-out-pairs": str(result.left_out.get(check, 0)) if plane == "overlay" else "0",
     }
+    if result.closed:
+        properties["closed-nodes"] = " ".join(result.closed)
     for number, cause in enumerate(result.causes, 1):
         properties[f"cause-{number}"] = cause.summary
     return properties

@@ -167,6 +167,7 @@ def _headline(result: Matrix, not_asked: Sequence[str]) -> Text:
             "bold green" if result.green else ODD if missing and green == len(asked) else BAD,
         ),
         f" on {one_line(result.network, 100)}{seconds} ({', '.join(result.checks)}){between}",
+        (f"; {result.without}" if result.closed else "", ODD),
         (f"; {missing}" if missing else "", BAD),
     )
 

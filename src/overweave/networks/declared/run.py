@@ -93,11 +93,12 @@ def decide(session: Session, observed: Observed, *, replaces: bool) -> tuple[Rec
 
 
 def _refuse_closed_nodes(facts: FleetFacts, plan: Plan) -> list[Refused]:
-    """Refuse hosts of a swarm where the proof of a new network could not start a container."""
+    """Refuse drained and paused nodes, if no pair of others is left for the proof of a new network."""
     fleet = facts.fleet
     created = {step.name for step in plan.steps if isinstance(step, CreateNetwork)}
     proven = [network for network in fleet.networks or () if network.name in created and network.everywhere]
-    return swarm_nodes.refused(facts, fleet.names) if proven and len(fleet.names) > 1 else []
+    refused = swarm_nodes.refused(facts, fleet.names) if proven and len(fleet.names) > 1 else []
+    return refused if len(fleet.names) - len(refused) < 2 else []
 
 
 def apply_networks(session: Session, *, replaces: bool, before: Callable[[Reconciliation], None]) -> Outcome:

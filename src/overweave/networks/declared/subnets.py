@@ -12,14 +12,13 @@ from ipaddress import IPv4Network
 from overweave.core.declared_networks import BRIDGE, OVERLAY
 from overweave.overlay import gateway_bridge
 from overweave.overlay.free_subnets import (
-    FIRST_OF_POOL,
+    ENGINES_POOL,
     engines_pool_is_taken,
     free_bridge_subnet,
     free_overlay_subnet,
 )
-from overweave.remote.facts.engine import Engine
+from overweave.overlay.preflight.covered import covered_by_pools
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.swarm.records import INGRESS
 from overweave.remote.steps import CreateNetwork, Plan, Step
 
 AS_ENGINES_DO = 24
@@ -48,7 +47,7 @@ def placed(plan: Plan, facts: FleetFacts) -> Plan:
 def _choose(steps: list[CreateNetwork], facts: FleetFacts) -> Mapping[tuple[str, str], IPv4Network]:
     """By host and name of the network. A bridge gets the same subnet on all hosts."""
     risky = gateway_bridge.risks(facts)
-    overlays = engines_pool_is_taken(facts) and not _has_own_pool(facts)
+    overlays = _pool_is_taken(facts)
     chosen: dict[str, IPv4Network | None] = {}
     subnets = {}
     for step in steps:
@@ -63,12 +62,7 @@ def _choose(steps: list[CreateNetwork], facts: FleetFacts) -> Mapping[tuple[str,
     return subnets
 
 
-def _has_own_pool(facts: FleetFacts) -> bool:
-    """Whether a swarm was given its own pool of subnets: the ingress network has the first one."""
-    return any(
-        network.name == INGRESS and not IPv4Network(subnet, strict=False).overlaps(FIRST_OF_POOL)
-        for host in facts.hosts.values()
-        for network in (host.engine.networks if isinstance(host.engine, Engine) else ())
-        for subnet in network.subnets
-        if ":" not in subnet
-    )
+def _pool_is_taken(facts: FleetFacts) -> bool:
+    """Whether the subnet that an overlay would get by itself may cover what a host reaches."""
+    has_own = facts.swarm is not None and facts.swarm.cluster.pools not in ((), (str(ENGINES_POOL),))
+    return bool(covered_by_pools(facts)) if has_own else engines_pool_is_taken(facts)

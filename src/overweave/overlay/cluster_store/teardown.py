@@ -19,11 +19,13 @@ from . import agent_steps, backup_timer, drop_in
 WHY = "the deployment created it"
 
 
-def teardown(facts: FleetFacts) -> Plan:
-    """The network is removed while the store still answers, and the store before its engine restarts."""
+def teardown(facts: FleetFacts, *, alone: bool = False) -> Plan:
+    """The network is removed while the store still answers, and the store before its engine restarts.
+
+    ``alone``: other hosts are dead. Their endpoints keep the network, so it goes with the store."""
     phases = (
         remove_anchors_and_probes,
-        remove_network,
+        *(() if alone else (remove_network,)),
         remove_store_and_configuration,
         remove_images_and_notes,
     )
@@ -47,7 +49,8 @@ def remove_network(facts: FleetFacts) -> Stage:
 def remove_store_and_configuration(facts: FleetFacts) -> Stage:
     """Remove the store with its data, and restart the engines without it."""
     hosts = [] if _store_has_other_networks(facts) else facts.fleet.names
-    steps = (step for name in hosts for step in restore_host(facts.hosts[name]))
+    silent = facts.store is None or not facts.store.leader
+    steps = (step for name in hosts for step in restore_host(facts.hosts[name], silent=silent))
     return Stage("store and configuration", tuple(steps))
 
 
@@ -63,6 +66,10 @@ def _shared_networks(host: HostFacts) -> list[NetworkFact]:
     return [network for network in networks if network.driver == "overlay" and network.scope == "global"]
 
 
+def store_stays(facts: FleetFacts) -> bool:
+    return bool(facts.fleet.store.external) or _store_has_other_networks(facts)
+
+
 def _store_has_other_networks(facts: FleetFacts) -> bool:
     """Whether other networks need the store. It stays until the last of them is removed. An external store
     always stays."""
@@ -72,23 +79,24 @@ def _store_has_other_networks(facts: FleetFacts) -> bool:
     )
 
 
-def restore_host(host: HostFacts) -> list[Step]:
+def restore_host(host: HostFacts, *, silent: bool = False) -> list[Step]:
     """Remove what a deployment made on one host, except containers on networks, images, and the note of how
-    the host was."""
+    the host was. While the store is ``silent``, the engine keeps the endpoints of removed containers on its
+    bridge, until it has restarted."""
+    bridge = remove_gateway_bridge(host, WHY)
     steps = [
         *boot_unit.remove(host.name, host.boot),
         *address_unit.remove(host.name, host.address_unit),
         *remove_store(host, WHY),
-        *remove_gateway_bridge(host, WHY),
+        *(() if silent else bridge),
     ]
     unit = host.unit
-    if not isinstance(unit, Unit):
-        return steps
-    steps += drop_in.remove(host, unit, WHY)
-    has_flags = any(argument.startswith("--cluster-") for argument in unit.arguments)
-    if (unit.drop_in or has_flags) and "--cluster-" not in unit.environment:
-        steps.append(restart(host.name, "without the cluster flags", host.engine))
-    return steps
+    if isinstance(unit, Unit):
+        steps += drop_in.remove(host, unit, WHY)
+        has_flags = any(argument.startswith("--cluster-") for argument in unit.arguments)
+        if (unit.drop_in or has_flags) and "--cluster-" not in unit.environment:
+            steps.append(restart(host.name, "without the cluster flags", host.engine))
+    return [*steps, *(bridge if silent else ())]
 
 
 def remove_store(host: HostFacts, why: str) -> list[Step]:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from ipaddress import IPv4Address
+from collections import Counter
+from ipaddress import IPv4Network
 
 from overweave.core.findings import error, warning
+from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.parsing import ipv4
+from overweave.remote.facts.swarm.addresses import Assigned
 
 from .fault import Fault
 from .places import Places
@@ -33,29 +36,34 @@ def addresses(live: Live, places: Places) -> list[Fault]:
 
 def of_swarm(live: Live, places: Places) -> list[Fault]:
     """The same for a swarm's networks. Each node with a container on a network takes one more address for its
-    load balancer, and so does each service."""
-    faults: list[Fault] = []
-    if live.records is None:
-        return faults
-    for network in live.records.networks.values():
-        taken = {endpoint.address for endpoint in live.records.endpoints if endpoint.network == network.id}
-        taken |= {place.attachment.address for place in places.on(network.id)}
-        taken |= live.assigned.get(network.id, frozenset())
-        for subnet in (entry.subnet for entry in network.subnets):
-            used = sum(IPv4Address(address) in subnet for address in taken if ipv4(address)) + RESERVED
-            if used <= FULL * subnet.num_addresses:
-                continue
-            full = used >= subnet.num_addresses
-            seen = (
-                f"all {subnet.num_addresses} addresses of {subnet} ({network.name}) are in use"
-                if full
-                else f"{used} of {subnet.num_addresses} addresses of {subnet} ({network.name}) are in use"
-            )
-            matters = "no more container can join" if full else "a container that finds none does not start"
-            fix = "remove containers that nobody needs, or recreate the network with a larger subnet"
-            make = error if full else warning
-            faults.append(Fault(make("addresses.use", seen, matters=f"{matters} (moby#43052)", fix=fix)))
+    load balancer, and so does each service. On the ingress network, every node takes one."""
+    swarm, records = live.facts.swarm, live.records
+    if swarm is None or records is None:
+        return []
+    engines = (host.engine for host in live.facts.hosts.values() if isinstance(host.engine, Engine))
+    overlays = {n.id: n for engine in engines for n in engine.networks if n.driver == "overlay"}
+    balancers = Counter(endpoint.network for endpoint in records.endpoints)
+    faults = []
+    for network in overlays.values():
+        subnets = [IPv4Network(subnet, strict=False) for subnet in network.subnets if ":" not in subnet]
+        assigned = live.assigned.get(network.id, Assigned())
+        taken = assigned.addresses | {place.attachment.address for place in places.on(network.id)}
+        nodes = len(swarm.nodes) if network.is_ingress else max(len(assigned.nodes), balancers[network.id])
+        used = sum(1 for address in taken if ipv4(address)) + nodes + RESERVED * len(subnets)
+        # When one subnet is full, the swarm goes on with the next.
+        size = sum(subnet.num_addresses for subnet in subnets)
+        if size and used > FULL * size:
+            faults.append(_filling(f"{', '.join(map(str, subnets))} ({network.name})", used, size))
     return faults
+
+
+def _filling(where: str, used: int, size: int) -> Fault:
+    full = used >= size
+    seen = f"{'all' if full else f'{used} of'} {size} addresses of {where} are in use"
+    matters = "no more container can join" if full else "a container that finds none does not start"
+    fix = "remove containers that nobody needs, or recreate the network with a larger subnet"
+    make = error if full else warning
+    return Fault(make("addresses.use", seen, matters=f"{matters} (moby#43052)", fix=fix))
 
 
 def values(live: Live, places: Places) -> list[Fault]:

@@ -88,6 +88,7 @@ OF_A_TUNNEL: tuple[Check, ...] = (tunnel.interfaces, tunnel.routes, tunnel.peers
 OF_A_SWARM: tuple[Check, ...] = (
     swarm.locked,
     swarm.managers,
+    swarm.strayed,
     swarm.nodes,
     swarm.closed,
     swarm.ingress,

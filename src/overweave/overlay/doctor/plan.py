@@ -7,6 +7,7 @@ from typing import TypeVar
 
 from overweave.overlay.addresses import ENGINE_PORT
 from overweave.overlay.network import users_containers
+from overweave.remote.facts.before import REJOIN
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import (
@@ -19,6 +20,7 @@ from overweave.remote.steps import (
     PassGate,
     Plan,
     RejoinNetwork,
+    RemoveFile,
     RemoveVxlan,
     RestartEngine,
     Stage,
@@ -90,8 +92,17 @@ def _interrupted_by(step: Step) -> tuple[str, ...]:
     return (step.host, step.container, step.network) if isinstance(step, RejoinNetwork) else ()
 
 
+def returning(plan: Plan) -> str:
+    """The host that a plan brings back into its swarm, "" for none. Such a plan can't be split."""
+    return next(
+        (step.host for step in plan.steps if isinstance(step, RemoveFile) and step.path == REJOIN), ""
+    )
+
+
 def by_interruption(plan: Plan) -> tuple[Plan, Plan]:
     """The plan in two parts: what nobody notices, and what interrupts something, which needs a yes."""
+    if returning(plan):
+        return Plan(), plan
 
     def stops(stage: Stage) -> bool:
         return any(isinstance(step, RejoinNetwork | RestartEngine | PassGate) for step in stage.steps)

@@ -11,8 +11,10 @@ from overweave.overlay.proof.again import SWARM_SETTLE_SECONDS
 from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
 from overweave.remote.apply.world import Done, World
+from overweave.remote.facts.live import Live
 from overweave.remote.steps import InstallTunnel, JoinGossip, MendRows, Plan, Stage, Step, make_plan
 
+from .bring_back import plan_return
 from .examine import examine
 from .fault import Checkup
 from .plan import by_interruption, plan_repair
@@ -59,6 +61,16 @@ def _is_of_rows(stage: Stage) -> bool:
     return all(isinstance(step, JoinGossip | MendRows) for step in stage.steps)
 
 
+def next_plan(
+    session: Session, live: Live, checkup: Checkup, gone: Collection[str], done: Iterable[Step] = ()
+) -> Plan:
+    """Hosts return to their swarm first: until then, all else on them looks broken."""
+    done = tuple(done)
+    return plan_return(session, live.facts, checkup.faults, done) or plan_repair(
+        live, checkup.faults, gone, done
+    )
+
+
 def repair(
     session: Session,
     world: World,
@@ -77,7 +89,7 @@ def repair(
         lost = gone(checkup)
         if session.clock.monotonic() - asked > LONG_SECONDS:
             checkup, live = examine(session)
-        return checkup, plan_repair(live, checkup.faults, lost, done)
+        return checkup, next_plan(session, live, checkup, lost, done)
 
     def act(plan: Plan, done: Done) -> None:
         _, interrupting = by_interruption(plan)

@@ -6,12 +6,14 @@ from overweave.core.findings import Severity
 from overweave.overlay.preflight import (
     addresses,
     advisories,
+    covered,
     docker_config,
     exposed,
     firewall,
     identity,
     kernel,
     resources,
+    sources,
     swarm,
     swarm_nodes,
     tunnel,
@@ -26,6 +28,7 @@ from .places import Places
 OF_ALL: tuple[Check, ...] = (
     identity.host_names,
     addresses.nat,
+    sources.of_frames,
     advisories.engines,
     kernel.links,
     kernel.encryption,
@@ -46,6 +49,7 @@ OF_A_SWARM: tuple[Check, ...] = (
     swarm.engine_support,
     swarm.new_settings,
     swarm_nodes.known_by,
+    covered.by_overlays,
 )
 TOLD = frozenset({"engine.installed"})
 """Doctor has checks of its own for these."""

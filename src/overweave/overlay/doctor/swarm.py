@@ -5,12 +5,16 @@ from __future__ import annotations
 from overweave.core.errors import Refused
 from overweave.core.findings import error, note, warning
 from overweave.core.printable import one_line
+from overweave.overlay.anchor import existing_anchors
 from overweave.overlay.preflight.swarm_nodes import CLOSED, has_ingress
 from overweave.overlay.preflight.swarm_nodes import closed as nodes_closed
 from overweave.overlay.swarm_mode import managers as lock
+from overweave.overlay.swarm_mode.endpoints import manager_ports
+from overweave.overlay.swarm_mode.nodes import sitting_out
+from overweave.overlay.swarm_mode.strays import Kind, strays
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.swarm.nodes import LOCKED, REACHABLE, SwarmFacts
+from overweave.remote.facts.swarm.nodes import LOCKED, REACHABLE
 
 from .fault import Fault
 from .places import Places
@@ -19,6 +23,28 @@ LOCKED_MATTERS = "it takes no part in the swarm, and no container on the swarm's
 MATTERS = "containers that start while it is split are dead to each other"
 SECONDS = 10.0
 """For how many seconds a node may be away: an engine that starts finds its managers in that time."""
+CHECK_OF = {
+    Kind.CLONE: "swarm.clone",
+    Kind.UNDER_WAY: "swarm.address",
+    Kind.LEFT: "swarm.node",
+    Kind.CUT_OFF: "swarm.node",
+    Kind.TWICE: "swarm.duplicate",
+}
+MENDING = {
+    Kind.LEFT: (
+        "its containers have lost the swarm's networks, and their aliases there",
+        "`fab repair` lets it join again, with the networks and addresses that the managers remember",
+    ),
+    Kind.CUT_OFF: (
+        "its engine does not learn of networks, nor of containers on other hosts",
+        "`fab repair` lets it leave and join again, with its containers",
+    ),
+    Kind.TWICE: (
+        "that record keeps the addresses of its containers, and a manager's vote",
+        "`fab repair` removes it, and gives the containers their networks back",
+    ),
+}
+"""Why it matters, and what to do."""
 
 
 def locked(live: Live, places: Places) -> list[Fault]:
@@ -59,12 +85,13 @@ def managers(live: Live, places: Places) -> list[Fault]:
         return [Fault(error("swarm.leader", seen, matters=matters, fix=fix), moment=SECONDS)]
     faults = []
     voting = [node for node in swarm.nodes.values() if node.manager]
-    locked_nodes = {live.facts.node_id(host) for host in waiting}
+    explained = {live.facts.node_id(host) for host in waiting}
+    explained |= {record.id for stray in strays(live.facts) for record in stray.records}
     for node in voting:
-        if node.manager != REACHABLE and node.id not in locked_nodes:
+        if node.manager != REACHABLE and node.id not in explained:
             seen = f"manager {node.name} ({node.address}) is {one_line(node.manager, 40)}"
             fix = (
-                "is its host up, and does its TCP 2377 answer? "
+                f"is its host up, and does its TCP {_ports(live)} answer? "
                 f"`docker node demote {swarm.called(node)}` if it is gone for good"
             )
             faults.append(Fault(error("swarm.manager", seen, fix=fix), moment=SECONDS))
@@ -85,8 +112,12 @@ def nodes(live: Live, places: Places) -> list[Fault]:
     swarm = live.facts.swarm
     if swarm is None:
         return []
-    faults, ours = [], set()
+    faults, explained = [], {stray.host: stray for stray in strays(live.facts)}
+    ours = {record.id for stray in explained.values() for record in stray.records}
+    port = _ports(live)
     for host, host_facts in live.facts.hosts.items():
+        if host in explained:
+            continue
         engine = host_facts.engine
         if not isinstance(engine, Engine) or not engine.running or engine.member.state == LOCKED:
             own = live.facts.node_id(host)
@@ -103,10 +134,7 @@ def nodes(live: Live, places: Places) -> list[Fault]:
         if node.state != "ready":
             seen = f"its node is {one_line(node.state, 40)}, as the managers see it"
             matters = "its engine does not learn of networks, nor of containers on other hosts"
-            fix = "see `journalctl -u docker` on it: does TCP 2377 of a manager answer?"
-            if astray := _unknown_managers(engine, swarm):
-                seen = f"it looks for the swarm's managers at {astray}, where none is"
-                fix = "`docker swarm leave --force` there, then `fab deploy-overlay` lets it join again"
+            fix = f"see `journalctl -u docker` on it: does TCP {port} of a manager answer?"
             fault = error("swarm.node", seen, matters=matters, fix=fix, host=host)
             faults.append(Fault(fault, moment=SECONDS))
     for node in swarm.nodes.values():
@@ -117,18 +145,27 @@ def nodes(live: Live, places: Places) -> list[Fault]:
     return faults
 
 
-def _unknown_managers(engine: Engine, swarm: SwarmFacts) -> str:
-    """The managers' addresses that a node knows, if no manager has any of them any more."""
-    known = {remote.rpartition(":")[0] for remote in engine.member.remotes}
-    managers = {node.address for node in swarm.nodes.values() if node.manager}
-    return ", ".join(sorted(known)) if known and known.isdisjoint(managers) else ""
+def strayed(live: Live, places: Places) -> list[Fault]:
+    """Hosts that have lost their node, or have two. Preflight's checks tell of the other kinds."""
+    faults = []
+    for stray in strays(live.facts):
+        if stray.kind in MENDING:
+            matters, fix = MENDING[stray.kind]
+            fault = error(CHECK_OF[stray.kind], stray.seen, matters=matters, fix=fix, host=stray.host)
+            faults.append(Fault(fault, moment=SECONDS) if stray.kind is Kind.CUT_OFF else Fault(fault))
+    return faults
 
 
 def closed(live: Live, places: Places) -> list[Fault]:
     """Drained and paused nodes. They refuse even `docker run`, because its container is a task of the swarm,
-    too."""
+    too. That is only a warning where a deployment has left the node out."""
+    out = {n for n in sitting_out(live.facts) if not existing_anchors(live.fleet, live.facts.hosts[n].engine)}
     return [
-        Fault(error("swarm.availability", seen, matters=CLOSED, fix=fix, host=host))
+        Fault(
+            (warning if host in out else error)(
+                "swarm.availability", seen, matters=CLOSED, fix=fix, host=host
+            )
+        )
         for host, (seen, fix) in nodes_closed(live.facts, live.fleet.names).items()
     ]
 
@@ -145,7 +182,7 @@ def ingress(live: Live, places: Places) -> list[Fault]:
 
 def certificates(live: Live, places: Places) -> list[Fault]:
     """Nodes' certificates that have expired, or that their engine should have renewed by now."""
-    faults = []
+    faults, port = [], _ports(live)
     for host, host_facts in live.facts.hosts.items():
         engine, certificate = host_facts.engine, host_facts.node_certificate
         if certificate is None or not certificate.late:
@@ -163,7 +200,7 @@ def certificates(live: Live, places: Places) -> list[Fault]:
         runs = isinstance(engine, Engine) and engine.running
         seen = f"its certificate as a node of the swarm expires on {day}, and its engine has not renewed it"
         fix = (
-            "does it reach TCP 2377 of the managers, and does the swarm have a leader? `fab "
+            f"does it reach TCP {port} of the managers, and does the swarm have a leader? `fab "
             "rotate-certificates` renews all of them"
             if runs
             else "start it before that day: `systemctl start docker`"
@@ -197,3 +234,7 @@ def gossip(live: Live, places: Places) -> list[Fault]:
 def _joined_at(live: Live, host: str) -> str:
     engine = live.facts.hosts[host].engine
     return engine.member.address if isinstance(engine, Engine) else ""
+
+
+def _ports(live: Live) -> str:
+    return " or ".join(map(str, sorted({*manager_ports(live.facts).values()})))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Network
 
-from overweave.core.findings import Finding, error, warning
+from overweave.core.findings import Finding, error, note, warning
 from overweave.overlay.free_subnets import (
     FIRST_OF_POOL,
     engines_pool_is_taken,
@@ -17,7 +17,6 @@ from overweave.overlay.reachable import common, known
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.known import Known
-from overweave.remote.facts.swarm.records import INGRESS
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 EXAMPLE = IPv4Network("10.255.252.0/22")
@@ -41,10 +40,18 @@ def gateway_bridges(facts: FleetFacts) -> list[Finding]:
 
 
 def pools(facts: FleetFacts) -> list[Finding]:
-    """Whether the networks of a new swarm would cover something that a host reaches."""
+    """Whether new networks of a swarm would cover something that a host reaches."""
     engines = [host.engine for host in facts.hosts.values() if isinstance(host.engine, Engine)]
     if not facts.fleet.in_swarm or any(engine.member.there for engine in engines):
-        return []
+        return [
+            note(
+                "covered.by-the-pool",
+                f"the swarm takes new subnets from {pool}, and {covered.why}",
+                matters="containers of a network that gets that range would not reach it",
+                fix="create networks with `--subnet`; `fab apply-networks` chooses free ones",
+            )
+            for pool, covered in covered_by_pools(facts)
+        ]
     if pool := facts.fleet.swarm.pool:
         return [_given_pool(pool, covered) for _, covered in _covered([pool], _widest(facts))]
     if not engines_pool_is_taken(facts) or free_swarm_pool(facts):
@@ -56,6 +63,11 @@ def pools(facts: FleetFacts) -> list[Finding]:
             fix=f"name a range that no host needs in the inventory: `swarm: {{pool: {FIRST_OF_POOL}}}`",
         )
     ]
+
+
+def covered_by_pools(facts: FleetFacts) -> list[tuple[IPv4Network, Known]]:
+    """The pools of an existing swarm that cover something that a host reaches, each with that."""
+    return list(_covered(_subnets(facts.swarm.cluster.pools), _widest(facts))) if facts.swarm else []
 
 
 def _given_pool(pool: IPv4Network, covered: Known) -> Finding:
@@ -114,28 +126,30 @@ def by_overlays(facts: FleetFacts) -> list[Finding]:
     findings = []
     for name, network in sorted(networks.items()):
         for subnet, covered in _covered(_subnets(network.subnets), known_subnets):
-            is_ingress = name == INGRESS
+            is_ingress = network.is_ingress
             findings.append(
                 warning(
                     "covered.by-ingress" if is_ingress else "covered.by-an-overlay",
-                    f"the swarm's network ingress has {subnet}, and {covered.why}"
+                    f"the swarm's network {name} has {subnet}, and {covered.why}"
                     if is_ingress
                     else f"the overlay {name} has {subnet}, and {covered.why}",
                     matters="containers of services with published ports don't reach it (moby#50011)"
                     if is_ingress
                     else "its containers don't reach it",
-                    fix=_other_ingress(facts) if is_ingress else f"recreate {name} with another `--subnet`",
+                    fix=_other_ingress(facts, name)
+                    if is_ingress
+                    else f"recreate {name} with another `--subnet`",
                 )
             )
     return findings
 
 
-def _other_ingress(facts: FleetFacts) -> str:
+def _other_ingress(facts: FleetFacts, name: str) -> str:
     pool = free_swarm_pool(facts) or FIRST_OF_POOL
     subnet = next(pool.subnets(new_prefix=max(pool.prefixlen, 24)))
     return (
-        "remove the services that publish ports, then on a manager `docker network rm ingress`, and a moment "
-        f"later `docker network create -d overlay --ingress --subnet {subnet} ingress`"
+        f"remove the services that publish ports, then on a manager `docker network rm {name}`, and a moment "
+        f"later `docker network create -d overlay --ingress --subnet {subnet} {name}`"
     )
 
 

@@ -6,14 +6,16 @@ from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network, collapse_addresses
 
 from overweave.core.findings import Finding, warning
-from overweave.overlay.addresses import addresses
+from overweave.overlay.addresses import Advertise, addresses
+from overweave.overlay.swarm_mode.endpoints import control_addresses
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.parsing import ipv4
 from overweave.remote.firewall.judge import drops
 from overweave.remote.firewall.rules import Packet
 from overweave.remote.steps import some
 
-from .needed_ports import needs, of_vxlan
+from .needed_ports import Need, needs_by_host, of_vxlan
 
 STRANGER = IPv4Address("198.51.100.1")
 """An address on the Internet that no host has."""
@@ -30,7 +32,9 @@ def ports(facts: FleetFacts) -> list[Finding]:
     """
     if facts.fleet.tunnel:
         return _open_beside_tunnel(facts)
-    exposed = {name: found for name in facts.machines if (found := sorted(set(_exposed(facts, name))))}
+    control, needs = control_addresses(facts), needs_by_host(facts)
+    of_hosts = {name: set(_exposed(facts, name, control, needs[name])) for name in facts.machines}
+    exposed = {name: found for name, found in of_hosts.items() if found}
     if not exposed:
         return []
     ports_of_all = sorted({port for found in exposed.values() for port in found})
@@ -53,14 +57,14 @@ def _open_beside_tunnel(facts: FleetFacts) -> list[Finding]:
     return [warning("firewall.exposed", seen, matters=MATTERS, fix=fix)] if names else []
 
 
-def _exposed(facts: FleetFacts, name: str) -> Iterator[Port]:
+def _exposed(
+    facts: FleetFacts, name: str, advertise: Mapping[str, Advertise], needs: Sequence[Need]
+) -> Iterator[Port]:
     """Ports of a host that the rules certainly leave open at one of its public addresses."""
-    fleet, firewall = facts.fleet, facts.machines[name].firewall
-    advertise, _ = addresses(facts)
+    firewall = facts.machines[name].firewall
     if firewall.problem:
         return
-    carries = name in (*fleet.servers, *fleet.managers)
-    of_programs = [need.port for need in needs(fleet) if need.reached and (need.everywhere or carries)]
+    of_programs = [need.port for need in needs if need.reached]
     for interface in facts.hosts[name].interfaces.all:
         for address in interface.addresses:
             if interface.is_dockers or not address.ip.is_global:
@@ -75,8 +79,9 @@ def _exposed(facts: FleetFacts, name: str) -> Iterator[Port]:
 
 def _rules(facts: FleetFacts, open_ports: Sequence[Port]) -> str:
     """Commands that let only the fleet in, beside any firewall: what one table drops, no other accepts."""
-    advertise, _ = addresses(facts)
-    networks = collapse_addresses(IPv4Network(own.address) for own in advertise.values())
+    own = [a.address for plane in (addresses(facts)[0], control_addresses(facts)) for a in plane.values()]
+    others = [ipv4(node.address) for node in facts.swarm.nodes.values()] if facts.swarm else []
+    networks = collapse_addresses(IPv4Network(address) for address in (*own, *others) if address)
     fleet = [str(n.network_address) if n.prefixlen == 32 else str(n) for n in networks]
     if len(fleet) > LISTED:
         return "accept these ports only from the fleet's addresses, and drop them from all others"

@@ -10,6 +10,7 @@ from overweave.core.findings import Finding, Severity, note, warning
 from overweave.core.model import Fleet
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import Advertise, addresses, underlay_addresses
+from overweave.overlay.swarm_mode.endpoints import control_addresses
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -20,7 +21,7 @@ from overweave.remote.firewall.remedy import remedy, ruler
 from overweave.remote.firewall.rules import Act, Packet, Tool
 
 from .engine_settings import writes_no_rules
-from .needed_ports import GOSSIP, needs, of_vxlan
+from .needed_ports import GOSSIP, needs_by_host, of_vxlan
 
 MANY = 10
 """The most findings about rules for one host, which may drop everything in a thousand ways."""
@@ -43,8 +44,7 @@ def rules(facts: FleetFacts) -> list[Finding]:
 def explained(facts: FleetFacts) -> frozenset[tuple[str, str, Port]]:
     """Sender, receiver and port of all packets that a rule certainly drops. The finding about the rule covers
     them, so measurements of them need no finding of their own."""
-    advertise, _ = addresses(facts)
-    name_of = {own_address.address: other for other, own_address in advertise.items()}
+    name_of = {own.address: name for advertise, _ in _planes(facts) for name, own in advertise.items()}
     return frozenset(
         (name_of[str(p.source)], name_of[str(p.destination)], _port_of(p))
         for verdict in _judge_rules(facts)
@@ -66,8 +66,23 @@ class _Verdict:
     own: IPv4Interface
 
 
+def _planes(facts: FleetFacts) -> list[tuple[dict[str, Advertise], dict[str, list[Port]]]]:
+    """The hosts' addresses, and their vital ports there: twice if VXLAN has addresses of its own."""
+    data, control, frames = addresses(facts)[0], control_addresses(facts), of_vxlan(facts)
+    vital = {name: [n.port for n in needs if n.vital] for name, needs in needs_by_host(facts).items()}
+    if data == control:
+        return [(data, {name: [frames, *ports] for name, ports in vital.items()})]
+    return [(data, {name: [frames] for name in vital}), (control, vital)]
+
+
 def _judge_rules(facts: FleetFacts) -> Iterator[_Verdict]:
-    advertise, _ = addresses(facts)
+    for advertise, ports in _planes(facts):
+        yield from _judge_plane(facts, advertise, ports)
+
+
+def _judge_plane(
+    facts: FleetFacts, advertise: dict[str, Advertise], ports: dict[str, list[Port]]
+) -> Iterator[_Verdict]:
     name_of = {own_address.address: other for other, own_address in advertise.items()}
     frames = of_vxlan(facts)
     for name, machine in facts.machines.items():
@@ -76,7 +91,7 @@ def _judge_rules(facts: FleetFacts) -> Iterator[_Verdict]:
         own = _interface(facts.hosts[name], advertise[name].address)
         for outgoing in (False, True):
             by_rule: dict[tuple[object, ...], tuple[Dropped, list[Packet]]] = {}
-            for packet in _needed(facts.fleet, name, advertise, frames, outgoing=outgoing):
+            for packet in _needed(facts.fleet, name, advertise, ports, outgoing=outgoing):
                 for dropped in drops(machine.firewall.tables, packet):
                     table = dropped.table
                     text = dropped.rule.text if dropped.rule else ""
@@ -133,7 +148,7 @@ def _interface(host: HostFacts, address: str) -> IPv4Interface:
 
 
 def _needed(
-    fleet: Fleet, name: str, advertise: dict[str, Advertise], frames: Port, *, outgoing: bool
+    fleet: Fleet, name: str, advertise: dict[str, Advertise], ports: dict[str, list[Port]], *, outgoing: bool
 ) -> Iterator[Packet]:
     """The first packet of each connection between a host and the others."""
     own = IPv4Address(advertise[name].address)
@@ -142,9 +157,7 @@ def _needed(
         if other == name or other not in advertise:
             continue
         peer = IPv4Address(advertise[other].address)
-        carries = (other if outgoing else name) in (*fleet.servers, *fleet.managers)
-        vital = [need.port for need in needs(fleet) if need.vital and (need.everywhere or carries)]
-        for port in (frames, *vital):
+        for port in ports[other if outgoing else name]:
             ends = (own, peer) if outgoing else (peer, own)
             yield Packet(port.protocol, *ends, port.number, interface, outgoing)
 

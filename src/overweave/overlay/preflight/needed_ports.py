@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from types import MappingProxyType
 
 from overweave.core.model import Fleet
 from overweave.core.store_versions import of_tag
 from overweave.overlay.addresses import vxlan_port
+from overweave.overlay.swarm_mode.endpoints import manager_ports
 from overweave.remote.facts.between.paths import Listen
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.engine import Engine
@@ -47,7 +47,6 @@ GOSSIP = tuple(
     )
     for protocol in ("tcp", "udp")
 )
-SWARM = (*GOSSIP, Need(Port("tcp", 2377), ENGINE, "no node joins a swarm without it (swarmkit#1434)"))
 
 
 def of_vxlan(facts: FleetFacts) -> Port:
@@ -55,10 +54,26 @@ def of_vxlan(facts: FleetFacts) -> Port:
     return Port("udp", vxlan_port(facts))
 
 
-def needs(fleet: Fleet, programs: Mapping[str, str] = MappingProxyType({})) -> tuple[Need, ...]:
-    """All ports that this overlay needs, except for the one of VXLAN. ``programs``: see `FleetFacts`."""
+def _of_manager(port: int) -> Need:
+    return Need(Port("tcp", port), ENGINE, "no node joins a swarm without it (swarmkit#1434)")
+
+
+def needs_by_host(facts: FleetFacts) -> dict[str, tuple[Need, ...]]:
+    """The `needs` of each host. Each manager of a swarm may have a port of its own."""
+    fleet, of_all = facts.fleet, needs(facts)
     if fleet.in_swarm:
-        return SWARM
+        ports = manager_ports(facts)
+        carriers = {name: (*GOSSIP, _of_manager(ports[name])) for name in fleet.managers}
+    else:
+        carriers = dict.fromkeys(fleet.servers, of_all)
+    return dict.fromkeys(fleet.names, tuple(need for need in of_all if need.everywhere)) | carriers
+
+
+def needs(facts: FleetFacts) -> tuple[Need, ...]:
+    """All ports that this overlay needs, except for the one of VXLAN."""
+    fleet = facts.fleet
+    if fleet.in_swarm:
+        return (*GOSSIP, *map(_of_manager, sorted({*manager_ports(facts).values()})))
     if fleet.store.external:
         return GOSSIP
     return (
@@ -75,7 +90,7 @@ def needs(fleet: Fleet, programs: Mapping[str, str] = MappingProxyType({})) -> t
                 local=listener.local,
                 reached=listener.reached,
             )
-            for listener in _listeners(fleet, programs)
+            for listener in _listeners(fleet, facts.programs)
         ),
     )
 
@@ -91,20 +106,19 @@ def listens(facts: FleetFacts) -> dict[str, tuple[Listen, ...]]:
     """The ports to measure, by the host that listens."""
     fleet = facts.fleet
     by_host = {}
-    for name in fleet.names:
+    carriers = {*fleet.servers, *fleet.managers}
+    for name, needed in needs_by_host(facts).items():
         # An agent whose gossip is encrypted logs a plain ping as an attack.
         quiet = consul.SECRETS in facts.hosts[name].credentials.files
         engine = facts.hosts[name].engine
         # So does an engine in a swarm.
         swarm = isinstance(engine, Engine) and engine.swarm
         listeners: list[Listen] = []
-        for need in needs(fleet, facts.programs):
-            carrier = name in fleet.servers or name in fleet.managers
-            if need.everywhere or carrier:
-                ping = not (swarm if need.owners == ENGINE else quiet)
-                if need.reached or carrier:
-                    listeners.append(Listen(need.port, need.owners, ping=ping, reached=need.reached))
-                if need.local:
-                    listeners.append(Listen(need.port, need.owners, "127.0.0.1"))
+        for need in needed:
+            ping = not (swarm if need.owners == ENGINE else quiet)
+            if need.reached or name in carriers:
+                listeners.append(Listen(need.port, need.owners, ping=ping, reached=need.reached))
+            if need.local:
+                listeners.append(Listen(need.port, need.owners, "127.0.0.1"))
         by_host[name] = tuple(listeners)
     return by_host

@@ -84,7 +84,7 @@ def paths(facts: FleetFacts) -> list[Finding]:
     # Judging firewall rules is the slowest check, and needed only if something does not arrive.
     dropped_by_rules = cache(lambda: explained(facts))
     frames = of_vxlan(facts)
-    vital = {frames, *(need.port for need in needs(fleet) if need.vital)}
+    vital = {frames, *(need.port for need in needs(facts) if need.vital)}
     nothing = {d for d, path in pairs.paths.items() if nothing_arrives(path)}
     # A firewall rule drops everything that is needed there, and has a finding.
     without = {
@@ -116,7 +116,7 @@ def paths(facts: FleetFacts) -> list[Finding]:
 
     of(frames, f"names resolve and nothing answers ({GOSSIP_ISSUES})")
     spare: dict[Direction, list[Port]] = {}
-    for need in needs(fleet):
+    for need in needs(facts):
         if need.vital:
             of(need.port, need.matters)
         else:
@@ -212,7 +212,8 @@ def _opening_rule(pairs: PairFacts, group: Group, port: Port, forbidden: bool) -
         at = f"on {group.host}" if group.into and group.host else "on every host"
         chain = "OUTPUT" if forbidden else "INPUT"
         return f"open {port} between the hosts: `iptables -I {chain} {rule} -j ACCEPT` {at}"
-    a, b = (pairs.ends[name].address for name in (group.host, group.peer))
+    ends = (pairs.ends[name] for name in (group.host, group.peer))
+    a, b = (end.address if port == Port("udp", pairs.vxlan) else end.control or end.address for end in ends)
     command = f"OUTPUT {rule} -d {b}" if forbidden else f"INPUT {rule} -s {a}"
     at = group.host if forbidden else group.peer
     return f"open {port} from {a} to {b}: `iptables -I {command} -j ACCEPT` on {at}"

@@ -162,7 +162,7 @@ def ports(facts: FleetFacts) -> list[Finding]:
     """The store's own port may be one that it also needs for something else."""
     if facts.fleet.store.external:
         return []
-    counted = Counter(need.port for need in needs(facts.fleet, facts.programs))
+    counted = Counter(need.port for need in needs(facts))
     return [
         error(
             "store.ports",

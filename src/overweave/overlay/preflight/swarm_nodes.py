@@ -11,16 +11,19 @@ from overweave.core.printable import one_line
 from overweave.overlay import anchor
 from overweave.overlay.addresses import addresses
 from overweave.overlay.network import network_differences
+from overweave.overlay.swarm_mode.nodes import sitting_out
+from overweave.overlay.swarm_mode.strays import INTERRUPTED, clones, describe_clone
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.parsing import ipv4
 from overweave.remote.facts.swarm.nodes import ACTIVE
-from overweave.remote.facts.swarm.records import INGRESS
 from overweave.remote.steps import RunContainer
 
 CLOSED = "no container can join a network of the swarm there, not even by `docker run` (moby/moby#35889)"
 LATER = "one that is on it is cut off when it starts again"
+NEW_NODE = "`fab repair` makes it a node of its own; its copies of containers stay off the overlay"
+LEFT_OUT = "proofs leave it out"
 
 ENDING = "`docker swarm leave --force` ends that swarm, with its services, networks, secrets and configs;"
 
@@ -53,10 +56,17 @@ def availability(facts: FleetFacts) -> list[Finding]:
     anew = any(network_differences(facts, network) for network in networks if network)
     steps = anchor.anchors(facts, gone=anew, anew=anew)
     starting = {step.host for step in steps if isinstance(step, RunContainer)}
+    out = sitting_out(facts)
     return [
         error("swarm.availability", seen, matters=CLOSED, fix=fix, host=name)
         if name in starting
-        else warning("swarm.availability", seen, matters=f"{CLOSED}, and {LATER}", fix=fix, host=name)
+        else warning(
+            "swarm.availability",
+            seen,
+            matters=f"{CLOSED}, and {LEFT_OUT if name in out else LATER}",
+            fix=fix,
+            host=name,
+        )
         for name, (seen, fix) in shut.items()
     ]
 
@@ -70,24 +80,30 @@ def refused(facts: FleetFacts, names: Collection[str]) -> list[Refused]:
 
 
 def has_ingress(facts: FleetFacts) -> bool:
-    """Whether the swarm has a network for published ports. Every manager shows it. Engines before 17.05 know
-    it only by name."""
+    """Whether the swarm has a network for published ports. Every manager shows it."""
     engines = [host.engine for host in facts.hosts.values()]
     asked = [e for e in engines if isinstance(e, Engine) and e.member.active and e.member.manager]
-    return not asked or any(n.ingress or n.name == INGRESS for e in asked for n in e.networks)
+    return not asked or any(n.is_ingress for e in asked for n in e.networks)
 
 
 def known_by(facts: FleetFacts) -> list[Finding]:
-    """Hosts that their swarm knows by an address that leads nowhere: loopback, or one that they used to
-    have."""
+    """Hosts that their swarm knows by an address that leads nowhere: loopback, one that they used to have,
+    or that of the host of which they are a clone."""
     if len(facts.fleet.hosts) < 2:
         return []
-    findings = []
+    findings, copies = [], clones(facts)
     for name in facts.fleet.names:
         host = facts.hosts[name]
+        if name in copies:
+            matters = "the managers hear only one of them at a time"
+            fix = NEW_NODE if host.before else "`docker swarm leave --force` there"
+            findings.append(
+                error("swarm.clone", describe_clone(copies[name]), matters=matters, fix=fix, host=name)
+            )
+            continue
         if host.rejoining:
             seen, fix = (
-                "a change of its address was interrupted",
+                INTERRUPTED,
                 f"`fab replace-address {name}` goes on with it",
             )
             findings.append(error("swarm.address", seen, fix=fix, host=name))
@@ -123,10 +139,7 @@ def _owns(host: HostFacts, address: str) -> bool:
     one in the encrypted tunnel comes back with that."""
     if host.tunnel.settings and str(host.tunnel.settings.address.ip) == address:
         return True
-    own = [a.ip for interface in host.interfaces.all for a in interface.addresses]
-    if IPv4Address(address) in own or address == host.reached_at:
-        return True
-    return IPv4Address(address).is_global and not any(ip.is_global for ip in own)
+    return host.interfaces.holding(address) is not None or host.is_behind(address)
 
 
 def _joining_anew(facts: FleetFacts, name: str, address: str) -> str:

@@ -18,7 +18,7 @@ from .needed_ports import CONSUL, ETCD, Need, needs
 def ports(facts: FleetFacts) -> list[Finding]:
     if facts.pairs is None:
         return []
-    wanted = {need.port: need for need in needs(facts.fleet, facts.programs)}
+    wanted = {need.port: need for need in needs(facts)}
     findings: dict[tuple[str, Port], Finding] = {}
     stores: dict[str, set[Port]] = {}
     for name, end in facts.pairs.ends.items():

@@ -168,7 +168,9 @@ class Matrix:
     probes' own tools, which lack some. ``outside`` are attempts to reach something beyond the network.
 
     ``encryption`` names what encrypts the packets between the hosts, "" if the overlay is not said to be
-    encrypted or if that was not to be checked. ``traffic`` has what each host sent meanwhile."""
+    encrypted or if that was not to be checked. ``traffic`` has what each host sent meanwhile.
+
+    ``closed`` are drained and paused nodes, with their availability. They are not among the ``hosts``."""
 
     network: str
     hosts: tuple[str, ...]
@@ -184,6 +186,7 @@ class Matrix:
     outside: tuple[Outside, ...] = ()
     encryption: str = ""
     traffic: Mapping[str, Traffic] = field(default_factory=dict)
+    closed: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def green(self) -> bool:
@@ -205,8 +208,14 @@ class Matrix:
     def summary(self) -> str:
         """The result in a few words."""
         if self.green:
-            return "proven"
+            return f"proven, {self.without}" if self.closed else "proven"
         return "NOT proven" if self.failed else f"nothing was proven between hosts: {self.alone}"
+
+    @property
+    def without(self) -> str:
+        """Which hosts have no part in the proof, and why; "" for none."""
+        nodes = ", ".join(f"{host} ({availability})" for host, availability in self.closed.items())
+        return f"without {one_line(nodes, 200)}, where no container can start" if nodes else ""
 
     @property
     def alone(self) -> str:

@@ -17,6 +17,8 @@ from overweave.overlay.cluster_store.host import running, uses_store
 from overweave.overlay.network import container_mtu, underlay_mtu
 from overweave.overlay.preflight import swarm_nodes
 from overweave.overlay.session import Session
+from overweave.overlay.swarm_mode.endpoints import routers
+from overweave.overlay.swarm_mode.nodes import sitting_out
 from overweave.remote.facts.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -38,7 +40,7 @@ class Place:
     measured. ``vteps`` are the hosts' advertised addresses. ``stands`` are the containers that Overweave
     keeps on the network, by host; ``image`` is for probes where there are none. ``avoid`` are addresses that
     must not answer from the network, by name. ``encryption``: None if the network is not said to be
-    encrypted, or if nobody wants to know."""
+    encrypted, or if nobody wants to know. ``closed``: see `sitting_out`."""
 
     network: str
     network_id: str
@@ -49,6 +51,7 @@ class Place:
     avoid: Mapping[str, str] = field(default_factory=dict)
     underlay_mtu: int = 0
     encryption: Encryption | None = None
+    closed: Mapping[str, str] = field(default_factory=dict)
 
 
 def refuse_one(session: Session, names: Sequence[str] | None = None, of: str = "") -> None:
@@ -100,14 +103,16 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
             hint = "name a manager with -H, too: a worker lists only networks that it uses"
         raise Refused(f"there is no overlay network {fleet.network.name} on {', '.join(missing)}", hint=hint)
     standing = stands(facts)
-    starting = [name for name in fleet.names if choice.fresh or name not in standing]
+    closed = sitting_out(facts)
+    starting = [name for name in fleet.names if name not in closed and (choice.fresh or name not in standing)]
     refuse(swarm_nodes.refused(facts, starting))
     return Place(
         network=fleet.network.name,
         network_id=network_fact.id,
         mtu=container_mtu(network_fact),
         underlay_mtu=underlay_mtu(network_fact),
-        vteps={name: a.address for name, a in advertise.items()},
+        vteps={name: a.address for name, a in advertise.items()} | routers(facts),
+        closed=closed,
         image=fleet.images.probe,
         stands=standing,
         avoid=_other_addresses(session, facts, network_fact) if choice.isolation else {},

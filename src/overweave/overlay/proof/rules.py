@@ -160,8 +160,9 @@ RULES = (
         "vxlan-swallowed",
         {"-udp", ROW_RIGHT, "+u:udp-4789"},
         but={BACK_ROW_WRONG, "+icmp", "-back u:udp-4789"},
-        seen="the rows are right, other VXLAN packets arrive, these don't: a device on the way is down",
-        fix="`fab trace` shows the hop",
+        seen="the rows are right, other VXLAN packets arrive, these don't: they come from another "
+        "address than the rows have, or a device on the way is down",
+        fix="`fab doctor` names routes with another source address; `fab trace` shows the hop",
     ),
     rule(
         "vxlan-lost",

@@ -43,7 +43,7 @@ def prove(
         vxlan=vxlan_port(facts),
     )
     matrix = pairs.explained(proven, context, measured.verdicts)
-    matrix = replace(matrix, seconds=matrix.seconds + measured.seconds)
+    matrix = replace(matrix, seconds=matrix.seconds + measured.seconds, closed=place.closed)
     if noting:
         _note_proof(session, facts, matrix, choice)
     return matrix
@@ -56,7 +56,7 @@ def _prove_overlay(session: Session, place: Place, choice: Choice) -> pairs.Obse
         if choice.repeat > 1:
             session.progress("", f"proof {number} of {choice.repeat}")
         run = pairs.prove(
-            session.hosts,
+            {name: host for name, host in session.hosts.items() if name not in place.closed},
             place,
             choice,
             clock=session.clock,

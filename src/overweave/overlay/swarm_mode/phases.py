@@ -39,8 +39,8 @@ from overweave.remote.steps import (
 )
 
 from . import nodes as swarm_nodes
+from .endpoints import control_addresses, manager_ports
 
-PORT = 2377
 FIRST_WITH_INGRESS = (17, 5)
 """The first engines on which this network can be replaced."""
 
@@ -58,6 +58,14 @@ class Deployment:
     @cached_property
     def advertise(self) -> dict[str, Advertise]:
         return addresses(self.facts)[0]
+
+    @cached_property
+    def control(self) -> dict[str, Advertise]:
+        return control_addresses(self.facts)
+
+    @cached_property
+    def ports(self) -> dict[str, int]:
+        return manager_ports(self.facts)
 
     @cached_property
     def members(self) -> dict[str, Member]:
@@ -113,18 +121,20 @@ class Deployment:
         return name in self.fleet.managers or was_manager
 
     def _join(self, name: str) -> JoinSwarm:
-        address = self.advertise[name].address
+        address, port = self.control[name].address, self.ports[name]
         # Managers of an existing swarm may have other addresses than those for containers.
         known = self.members[self.via].remotes
         new = (n for n in (self.via, *self.fleet.managers) if not (known and self.members[n].there))
-        remotes = dict.fromkeys((*known, *(f"{self.advertise[n].address}:{PORT}" for n in new)))
+        remotes = dict.fromkeys((*known, *(f"{self.control[n].address}:{self.ports[n]}" for n in new)))
         return JoinSwarm(
             name,
             "containers of all hosts share its networks",
             address,
             self.via,
-            tuple(remote for remote in remotes if remote != f"{address}:{PORT}"),
+            tuple(remote for remote in remotes if remote != f"{address}:{port}"),
             self._will_manage(name),
+            port,
+            self.advertise[name].address,
         )
 
     def _change_role(self, name: str) -> ChangeRole:

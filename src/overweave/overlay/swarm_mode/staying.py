@@ -48,11 +48,11 @@ def _nobody_can_tell(facts: FleetFacts, joined: Sequence[str]) -> Refused:
 def staying(facts: FleetFacts) -> dict[str, str]:
     """The hosts that stay, each with the reason.
 
-    If the swarm is older than the deployment, all hosts leave it on which no user needs it. If a deployment
-    has created the swarm, no host leaves while users have anything in it.
+    If the swarm is older than the deployment, or its managers are dead, all hosts leave it on which no user
+    needs it. If a deployment has created the swarm, no host leaves while users have anything in it.
     """
     joined = joined_by_deployment(facts)
-    if managers_from_before(facts):
+    if managers_from_before(facts) or not any(member_of(host).manager for host in facts.hosts.values()):
         users = {name: _containers_in_swarm(facts.hosts[name]) for name in joined}
         return {name: f": it runs {some(containers)}" for name, containers in users.items() if containers}
     contents = _users_contents(facts)
@@ -91,7 +91,9 @@ def users_networks(facts: FleetFacts) -> list[str]:
             for host in facts.hosts.values()
             if isinstance(host.engine, Engine)
             for network in host.engine.networks
-            if network.scope == "swarm" and network.name not in (facts.fleet.network.name, "ingress")
+            if network.scope == "swarm"
+            and network.name != facts.fleet.network.name
+            and not network.is_ingress
         }
     )
 

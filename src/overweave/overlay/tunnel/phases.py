@@ -140,7 +140,7 @@ def connect_tunnels(deployment: Deployment) -> Stage:
 
 def overlay_ports(facts: FleetFacts) -> tuple[str, ...]:
     """All ports of the overlay, as in ``udp/4789``."""
-    ports = (of_vxlan(facts), *sorted({need.port for need in needs(facts.fleet)}))
+    ports = (of_vxlan(facts), *sorted({need.port for need in needs(facts)}))
     return tuple(f"{port.protocol}/{port.number}" for port in ports)
 
 

@@ -95,7 +95,14 @@ def join_swarm(step: JoinSwarm, world: World) -> None:
     token = world.engine(step.via).join_token(manager=step.manager)
     late: list[EngineError] = []
     try:
-        engine.join_swarm(step.address, step.remotes, token)
+        engine.join_swarm(
+            step.address,
+            step.remotes,
+            token,
+            port=step.port,
+            data_path=step.data_path,
+            availability=step.availability,
+        )
     except EngineError as e:
         if e.status != 503 or "background" not in e.message:
             raise
@@ -106,7 +113,7 @@ def join_swarm(step: JoinSwarm, world: World) -> None:
             what="the engine has not joined the swarm",
             seconds=SECONDS,
             clock=world.clock,
-            hint="see `journalctl -u docker` on the host: can it reach TCP 2377 of a manager?",
+            hint=f"see `journalctl -u docker` on the host: can it reach TCP {step.port} of a manager?",
         )
     except DeadlineExceeded as e:
         raise late[0] if late else e from None
@@ -120,7 +127,7 @@ def take_over_swarm(step: TakeOverSwarm, world: World) -> None:
             host=step.host,
             hint="name a manager that is still in the swarm: --from HOST",
         )
-    engine.take_over_swarm(step.address)
+    engine.take_over_swarm(step.address, port=step.port, data_path=step.data_path)
 
     def leads() -> bool:
         try:

@@ -18,7 +18,7 @@ import requests.exceptions
 from overweave.core.command import Secret
 from overweave.core.errors import ConnectionProblem, EngineError, EngineSilent, UsageError
 from overweave.core.image_names import listed_name, parse_image_name
-from overweave.core.model import Archive, Host
+from overweave.core.model import MANAGER_PORT, Archive, Host
 from overweave.core.printable import one_line
 from overweave.core.protocols import Json, Recorder, unrecorded
 from overweave.remote.facts.images import parse_images
@@ -33,7 +33,6 @@ LOOK_SECONDS = 30
 """The same for a call that only reads."""
 FIRST_TO_WAIT_FOR_REMOVAL = "1.30"
 """The version of the API in 17.06."""
-LISTEN = "0.0.0.0:2377"
 
 
 class _Client(StreamSession, docker.APIClient):  # type: ignore[misc]
@@ -257,9 +256,10 @@ class EngineApi:
         with self._call(f"inspecting service {id_}") as client:
             return client.inspect_service(id_)
 
-    def tasks(self, service: str) -> list[Json]:
-        with self._call(f"listing the tasks of service {service}") as client:
-            return list(client.tasks(filters={"service": service, "desired-state": "running"}))
+    def tasks(self, service: str = "") -> list[Json]:
+        with self._call(f"listing the tasks of service {service}" if service else "listing tasks") as client:
+            of = {"service": service} if service else {}
+            return list(client.tasks(filters={**of, "desired-state": "running"}))
 
     def secrets(self) -> list[Json]:
         with self._call("listing secrets") as client:
@@ -282,7 +282,7 @@ class EngineApi:
             return []
 
     def init_swarm(self, address: str, *, port: int, pool: str = "") -> None:
-        body: dict[str, Json] = {"ListenAddr": LISTEN, "AdvertiseAddr": address, "DataPathAddr": address}
+        body = _node_at(address)
         # Engines before 19.03 ignore the port, and those before 18.09 the pool. Preflight refuses them.
         body["DataPathPort"] = port
         if pool:
@@ -290,8 +290,8 @@ class EngineApi:
         with self._call("creating a swarm") as client:
             client.send_json("/swarm/init", body)
 
-    def take_over_swarm(self, address: str) -> None:
-        body = {"ListenAddr": LISTEN, "AdvertiseAddr": address, "DataPathAddr": address}
+    def take_over_swarm(self, address: str, *, port: int = MANAGER_PORT, data_path: str = "") -> None:
+        body = _node_at(address, port, data_path)
         with self._call("taking over the swarm") as client:
             client.send_json("/swarm/init", body | {"ForceNewCluster": True})
 
@@ -299,11 +299,19 @@ class EngineApi:
         with self._call("reading the join token") as client:
             return Secret(client.inspect_swarm()["JoinTokens"]["Manager" if manager else "Worker"])
 
-    def join_swarm(self, address: str, remotes: Sequence[str], token: Secret) -> None:
+    def join_swarm(
+        self,
+        address: str,
+        remotes: Sequence[str],
+        token: Secret,
+        *,
+        port: int = MANAGER_PORT,
+        data_path: str = "",
+        availability: str = "",
+    ) -> None:
         body = {
-            "ListenAddr": LISTEN,
-            "AdvertiseAddr": address,
-            "DataPathAddr": address,
+            **_node_at(address, port, data_path),
+            "Availability": availability,
             "RemoteAddrs": list(remotes),
             "JoinToken": token.reveal(),
         }
@@ -375,3 +383,7 @@ def _problem_of_docker_config(error: BaseException) -> UsageError | None:
         host="this machine",
         hint="correct that file: its `auths`, `credsStore` and `credHelpers` are for registries",
     )
+
+
+def _node_at(address: str, port: int = MANAGER_PORT, data_path: str = "") -> dict[str, Json]:
+    return {"ListenAddr": f"0.0.0.0:{port}", "AdvertiseAddr": address, "DataPathAddr": data_path or address}

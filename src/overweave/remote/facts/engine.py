@@ -55,6 +55,7 @@ class Container:
     paused: bool = False
     removes_itself: bool = False
     mode: str = ""
+    id: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True)
@@ -134,6 +135,11 @@ class NetworkFact:
     ingress: bool = False
     pools: tuple[Pool, ...] = ()
     labels: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def is_ingress(self) -> bool:
+        """It may have any name. Engines before 17.05 know it only by the usual one."""
+        return self.ingress or (self.name, self.scope, self.attachable) == ("ingress", "swarm", False)
 
 
 @dataclass(frozen=True)
@@ -244,6 +250,7 @@ def _container(raw: Json, engine: EngineReader, images: dict[str, str]) -> Conta
         networks=tuple((raw.get("NetworkSettings") or {}).get("Networks") or ()),
         paused=raw.get("State") == "paused",
         mode=text((raw.get("HostConfig") or {}).get("NetworkMode") or ""),
+        id=text(raw.get("Id") or ""),
     )
     if not (container.running or container.paused) or NOBODYS & container.labels.keys():
         return container

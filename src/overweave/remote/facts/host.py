@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from functools import cached_property
+from ipaddress import IPv4Address
 from posixpath import basename
 
 from overweave.core.command import query_script
@@ -129,6 +130,15 @@ class HostFacts:
         if interface is not None:
             return next((str(address.ip) for address in interface.addresses), "")
         return ipv4(address_or_interface)
+
+    def is_behind(self, address: str) -> bool:
+        """Whether an address that the host lacks is its router's, as far as anybody can tell: ssh reaches the
+        host there, or it is public while the host has only private ones."""
+        if not address or self.interfaces.holding(address) or IPv4Address(address).is_loopback:
+            return False
+        own = (a.ip for interface in self.interfaces.all for a in interface.addresses)
+        is_public = IPv4Address(address).is_global and not any(ip.is_global for ip in own)
+        return is_public or address == self.reached_at
 
 
 def look_at_host(reader: Reader) -> HostFacts:

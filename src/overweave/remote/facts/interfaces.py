@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from typing import Any
 
@@ -35,12 +35,13 @@ class Interface:
 @dataclass(frozen=True)
 class Route:
     """``gateway``: packets go through a router, so the destination is not on this link. ``router`` is the
-    router's address, if the host says it."""
+    router's address, if the host says it. ``source`` is the address to send from, "" for any."""
 
     destination: IPv4Network
     interface: str
     gateway: bool = False
     router: IPv4Address | None = None
+    source: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True)
@@ -102,4 +103,5 @@ def _route(raw: Mapping[str, Any]) -> Route:
         text(way.get("dev", "")),
         bool(router or way.get("via")),
         IPv4Address(router) if router else None,
+        ipv4(text(raw.get("prefsrc") or "")),
     )

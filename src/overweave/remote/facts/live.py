@@ -12,6 +12,7 @@ from overweave.core.model import Fleet
 from overweave.core.printable import one_line
 from overweave.core.protocols import Reader, unless_gone
 from overweave.remote.facts.store.records import Records
+from overweave.remote.facts.swarm.addresses import Assigned
 
 from . import attachments, containers, namespaces
 from .attachments import Attachment
@@ -74,7 +75,7 @@ class Live:
     hosts: Mapping[str, HostLive]
     records: Records | None
     chosen: Mapping[str, str] = field(default_factory=dict)
-    assigned: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    assigned: Mapping[str, Assigned] = field(default_factory=dict)
 
     @property
     def fleet(self) -> Fleet:

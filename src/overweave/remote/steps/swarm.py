@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from overweave.core.command import Secret
+from overweave.core.model import MANAGER_PORT
 from overweave.core.printable import one_line
 
 from .base import HostStep, some
@@ -39,15 +40,20 @@ class ResizeIngress(HostStep):
 @dataclass(frozen=True)
 class JoinSwarm(HostStep):
     """``via`` is a manager's host: it is asked for the join token only when this step runs. ``remotes`` are
-    the managers' addresses with their ports."""
+    the managers' addresses with their ports. For the last three, see `Engine.join_swarm`."""
 
     address: str
     via: str
     remotes: tuple[str, ...]
     manager: bool
+    port: int = MANAGER_PORT
+    data_path: str = ""
+    availability: str = ""
 
     def __str__(self) -> str:
-        return f"join the swarm at {self.address} as a {'manager' if self.manager else 'worker'}"
+        at = self.address if self.port == MANAGER_PORT else f"{self.address}:{self.port}"
+        apart = f" (VXLAN at {self.data_path})" if self.data_path not in ("", self.address) else ""
+        return f"join the swarm at {at}{apart} as a {'manager' if self.manager else 'worker'}"
 
 
 @dataclass(frozen=True)
@@ -95,9 +101,11 @@ class RemoveNode(HostStep):
 
 @dataclass(frozen=True)
 class TakeOverSwarm(HostStep):
-    """``host`` is a manager's whose swarm has lost its leader. ``address`` is its own in the swarm."""
+    """``host`` is a manager's whose swarm has lost its leader. It keeps its addresses and its port."""
 
     address: str
+    port: int = MANAGER_PORT
+    data_path: str = ""
     destructive: ClassVar[bool] = True
 
     def __str__(self) -> str:

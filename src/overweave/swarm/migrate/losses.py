@@ -10,7 +10,6 @@ from overweave.overlay.swarm_mode.staying import list_contents
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.swarm.contents import Contents, Service
 from overweave.remote.facts.swarm.nodes import SwarmFacts
-from overweave.remote.facts.swarm.records import INGRESS
 
 from .turn import Site
 
@@ -26,7 +25,7 @@ def refusals_for_losses(site: Site, swarm: SwarmFacts | None) -> list[Refused]:
     nodes = swarm_nodes.foreign_nodes(replace(site.facts, swarm=swarm))
     losses = list_contents(
         contents or Contents(services=tuple(map(Service, _served(site)))),
-        sorted(_networks(site) - site.networks.keys() - {INGRESS}),
+        sorted(_networks(site) - site.networks.keys()),
         [node.name for node in nodes],
     )
     if not losses:
@@ -45,7 +44,10 @@ def _engines(site: Site) -> list[Engine]:
 
 def _networks(site: Site) -> set[str]:
     return {
-        network.name for engine in _engines(site) for network in engine.networks if network.scope == "swarm"
+        network.name
+        for engine in _engines(site)
+        for network in engine.networks
+        if network.scope == "swarm" and not network.is_ingress
     }
 
 

@@ -7,13 +7,12 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from overweave.core.command import Secret
-from overweave.core.model import SPEC_LABEL, spec_digest
+from overweave.core.model import MANAGER_PORT, SPEC_LABEL, spec_digest
 from overweave.core.names import container_name
 from overweave.overlay import anchor, boot_unit
 from overweave.overlay.cluster_store import drop_in
 from overweave.overlay.network import remove_left_over_probes
 from overweave.overlay.phases import make_plan_of
-from overweave.overlay.swarm_mode.phases import PORT
 from overweave.remote.facts.before import MOVE
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
@@ -154,7 +153,7 @@ def join_swarm(move: Move) -> Stage:
         why = "this is the swarm's first manager"
         return Stage("the swarm", (InitSwarm(name, why, move.address, site.fleet.swarm.port, move.pool),))
     managers = (first, *(n for n in move.moved if n in site.managers and n != first))
-    remotes = tuple(f"{site.advertise[n].address}:{PORT}" for n in managers)
+    remotes = tuple(f"{site.advertise[n].address}:{MANAGER_PORT}" for n in managers)
     return Stage("the swarm", (JoinSwarm(name, WHY, move.address, first, remotes, name in site.managers),))
 
 

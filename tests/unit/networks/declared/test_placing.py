@@ -37,11 +37,12 @@ def test_an_overlay_of_a_store_does_not_get_the_hosts_own_network():
 
 
 @pytest.mark.parametrize(
-    ("ingress", "subnet"), [("10.0.0.0/24", "10.255.255.0/24"), ("10.240.0.0/24", "any subnet")]
+    ("pool", "subnet"),
+    [("10.0.0.0/8", "10.255.255.0/24"), ("10.0.0.0/16", "10.255.255.0/24"), ("10.240.0.0/12", "any subnet")],
 )
-def test_an_overlay_of_a_swarm_is_left_to_a_pool_that_was_chosen(ingress, subnet):
+def test_an_overlay_of_a_swarm_is_left_to_a_pool_that_was_chosen(pool, subnet):
     site = deployed(inventory_of(2, **IN_A_SWARM))
-    site.shared["ingress"] = ["overlay", "swarm", [ingress], {}, False]
+    site.pool = pool
     assert made(World({"mesh": MESH}, site=site)) == [f"overlay network mesh ({subnet}) {LISTED}"]
 
 

@@ -13,6 +13,7 @@ from tests.unit.overlay.preflight.test_machines import CLEAN, firewall
 from overweave.overlay.doctor.checks import faults
 from overweave.overlay.preflight.swarm_nodes import CLOSED
 from overweave.remote.facts.store.records import Endpoint
+from overweave.remote.facts.swarm.addresses import Assigned
 from overweave.remote.facts.swarm.certificate import NodeCertificate
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
@@ -116,7 +117,7 @@ def filled(overlay, count):
     )
     live = overlay.live()
     services = frozenset(f"10.211.0.{n + 8}" for n in range(count - 9))
-    found = faults(replace(live, assigned={NETWORK: services | {address(1), "nonsense"}}))
+    found = faults(replace(live, assigned={NETWORK: Assigned(services | {address(1), "nonsense"})}))
     return [its[::3] for its in words(found) if its[1] == "addresses.use"]
 
 
@@ -131,3 +132,18 @@ def filled(overlay, count):
 def test_load_balancers_and_services_take_addresses_too(overlay, count, told):
     assert joined(1).address == address(1)
     assert filled(overlay, count) == told
+
+
+def test_nodes_that_were_not_named_and_the_ingress_network_count(overlay):
+    overlay.site.shared["overweave"][2] = ["10.211.0.0/28"]
+    tasks = frozenset(f"10.240.0.{number}" for number in range(10, 210))
+    assigned = {NETWORK: Assigned(nodes=frozenset("abcdefgh")), "id of ingress": Assigned(tasks)}
+    assert {fault.finding.seen for fault in faults(replace(overlay.live(), assigned=assigned))} == {
+        "14 of 16 addresses of 10.211.0.0/28 (overweave) are in use",
+        "206 of 256 addresses of 10.240.0.0/24 (ingress) are in use",
+    }
+
+
+def test_an_ingress_network_on_the_hosts_own_is_found(overlay):
+    overlay.site.shared["ingress"][2] = ["10.0.0.0/24"]
+    assert [check for check, *_ in overlay.told()] == ["covered.by-ingress"]

@@ -63,6 +63,7 @@ def test_of_a_swarm_nothing_is_asked_that_only_a_store_can_tell():
     assert [check.__name__ for check in OF_A_SWARM] == [
         "locked",
         "managers",
+        "strayed",
         "nodes",
         "closed",
         "ingress",
@@ -194,17 +195,10 @@ def test_an_engine_that_is_in_no_swarm_is_told_once():
     box.containers.clear()
     overlay.attachments[3] = ()
     overlay.site._leave(box)
-    (ours, others) = overlay.faults()
-    assert words(ours) == (
-        "error",
-        "swarm.node",
-        "host3",
-        "the engine is not a node of the swarm",
-        "",
-        "`fab deploy-overlay` fixes this",
-    )
+    (ours,) = overlay.faults()
+    assert words(ours)[:4] == ("error", "swarm.node", "host3", "the engine has left the swarm")
+    assert ours.finding.fix.startswith("`fab repair`")
     assert ours.moment == MOMENT
-    assert others.finding.check == "swarm.others", "what it was before"
 
 
 def test_an_engine_of_another_swarm_is_no_node_of_this_one(overlay):

@@ -9,6 +9,7 @@ import pytest
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import begun, deployed
 
+from overweave.overlay.anchor import anchors
 from overweave.overlay.preflight import identity
 from overweave.overlay.preflight.checks import findings
 from overweave.overlay.preflight.swarm_nodes import CLOSED, availability, known_by, refused
@@ -35,14 +36,24 @@ def opens(name):
 
 
 @pytest.mark.parametrize("word", ["drain", "pause"])
-def test_where_a_container_has_to_start_a_closed_node_forbids_it(word):
-    made = Site(inventory_of(3, **SWARM))
+def test_a_closed_node_forbids_a_deployment_that_has_no_pair_without_it(word):
+    made = Site(inventory_of(2, **SWARM))
     begun(made, "host1")
     facts = with_nodes(made, host1={"availability": word})
     assert told(availability, made, facts) == [
         ("error", "host1", f"its node is set to {word}", CLOSED, opens("host1"))
     ]
     assert "swarm.availability" in {f.check for f in findings(facts)}
+
+
+def test_a_closed_node_is_left_out_where_two_others_remain():
+    made = Site(inventory_of(3, **SWARM))
+    begun(made, "host1")
+    facts = with_nodes(made, host1={"availability": "drain"})
+    assert told(availability, made, facts) == [
+        ("warning", "host1", "its node is set to drain", f"{CLOSED}, and proofs leave it out", opens("host1"))
+    ]
+    assert [step.host for step in anchors(facts, gone=False, anew=True)] == ["host2", "host3"]
 
 
 def test_where_all_run_a_closed_node_is_a_warning():

@@ -290,8 +290,7 @@ def test_what_is_for_a_store_says_nothing_of_a_swarm():
 
 def test_ports_of_a_swarm():
     made = site()
-    fleet = made.fleet
-    assert [str(need.port) for need in needs(fleet)] == ["TCP 7946", "UDP 7946", "TCP 2377"]
+    assert [str(need.port) for need in needs(made.facts())] == ["TCP 7946", "UDP 7946", "TCP 2377"]
     made.wanted |= {"swarm": {"managers": 1}}
     at = {name: [str(its.port) for its in ports] for name, ports in listens(made.facts()).items()}
     assert at["host1"] == ["TCP 7946", "UDP 7946", "TCP 2377"]

@@ -105,7 +105,9 @@ PATTERNS = [
         "vxlan-swallowed",
         {"red": DEAD, "under": ()},
         {"rows": {("a", "b"): "10.0.0.2"}},
-        "the rows are right, other VXLAN packets arrive, these don't: a device on the way is down: "
+        "the rows are right, other VXLAN packets arrive, these don't: they come from another address than "
+        "the rows have, or a device on the way is down: `fab doctor` names routes with another source "
+        "address; "
         "`fab trace` shows the hop",
     ),
     (

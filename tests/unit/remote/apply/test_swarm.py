@@ -125,10 +125,10 @@ def test_a_join_that_never_ends_is_the_engines_own_error(hosts):
 class Silent(FakeEngine):
     """One that says nothing of a join that it goes on with."""
 
-    def join_swarm(self, address, remotes, token):
+    def join_swarm(self, address, remotes, token, **more):
         self.joins_late = 10_000
         with pytest.raises(EngineError):
-            super().join_swarm(address, remotes, token)
+            super().join_swarm(address, remotes, token, **more)
 
 
 def test_an_engine_that_joined_and_is_no_node_is_told(tmp_path):
@@ -330,8 +330,8 @@ class Leaderless(FakeEngine):
 
     taken = False
 
-    def take_over_swarm(self, address):
-        super().take_over_swarm(address)
+    def take_over_swarm(self, address, **more):
+        super().take_over_swarm(address, **more)
         self.taken = True
 
     def nodes(self):

@@ -88,7 +88,16 @@ def test_the_nodes_as_their_manager_lists_them(version):
     (node,) = found.nodes.values()
     assert list(found.nodes) == [CAPTURED[version]["info"]["Swarm"]["NodeID"]]
     assert node == Node(
-        node.id, "host1", "manager", "active", "ready", "10.77.77.77", "reachable", leader=True, version=9
+        node.id,
+        "host1",
+        "manager",
+        "active",
+        "ready",
+        "10.77.77.77",
+        "reachable",
+        leader=True,
+        version=9,
+        raft_address="10.77.77.77",
     )
     assert node.spec == {"Labels": {}, "Role": "manager", "Availability": "active"}
     assert node.ready

@@ -44,7 +44,7 @@ def measure(
 
     ``meanwhile`` is called with each host while its program gets ready. If it fails, the host does not take
     part. ``routers``: where the others find hosts that are behind a router, as an address and the port that
-    is forwarded.
+    is forwarded, 0 for all.
     """
     token, vni = secrets.token_hex(8), LOWEST_VNI + secrets.randbelow(HIGHEST_VNI - LOWEST_VNI)
     ends = {name: End(number, address) for number, (name, address) in enumerate(addresses.items())}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from overweave.core.model import VXLAN_PORT
 
@@ -60,13 +60,14 @@ class Path:
 @dataclass(frozen=True)
 class HostEnd:
     """``lost`` says why nothing was measured on a host. ``no_vxlan`` and ``no_echoes`` say why VXLAN or echo
-    requests were not."""
+    requests were not. ``control`` is the address of its ports, if VXLAN has another one."""
 
     address: str
     taken: tuple[Taken, ...] = ()
     lost: str = ""
     no_vxlan: str = ""
     no_echoes: str = ""
+    control: str = ""
 
 
 @dataclass(frozen=True)
@@ -78,6 +79,13 @@ class PairFacts:
     ends: Mapping[str, HostEnd] = field(default_factory=dict)
     paths: Mapping[tuple[str, str], Path] = field(default_factory=dict)
     vxlan: int = VXLAN_PORT
+
+    def with_ports_of(self, control: PairFacts) -> PairFacts:
+        """The same with the ports of a measurement between other addresses of these hosts."""
+        both = ((name, end, control.ends[name]) for name, end in self.ends.items())
+        ends = {n: replace(e, taken=c.taken, lost=e.lost or c.lost, control=c.address) for n, e, c in both}
+        paths = {d: replace(path, ports=control.paths.get(d, Path()).ports) for d, path in self.paths.items()}
+        return replace(self, ends=ends, paths=paths)
 
 
 def assemble(

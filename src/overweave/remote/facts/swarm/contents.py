@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from overweave.core.errors import EngineError
 from overweave.core.model import PROBE_LABEL
 from overweave.core.protocols import EngineReader, Json
-from overweave.remote.facts.parsing import objects, reading_answer, text
+from overweave.remote.facts.parsing import ipv4, objects, reading_answer, text
 
 OVER = frozenset({"complete", "failed", "rejected", "shutdown", "remove", "orphaned"})
 """The states of a task that no longer uses a network (swarmkit)."""
@@ -25,11 +25,12 @@ class Service:
 @dataclass(frozen=True)
 class Joined:
     """A plain container on a network, as the managers list it. They also keep those of a node that is down,
-    and the network can't be removed before that node is. All three fields are ids."""
+    and the network can't be removed before that node is. All fields but the last are ids."""
 
     container: str
     node: str
     network: str
+    address: str = ""
 
 
 @dataclass(frozen=True)
@@ -94,7 +95,16 @@ def _joined(raw: Json) -> list[Joined]:
         return []
     spec = raw.get("Spec") or {}
     container = text((spec.get("NetworkAttachmentSpec") or {}).get("ContainerID") or "")
-    return [
-        Joined(container, text(raw.get("NodeID") or ""), text(network.get("Target") or ""))
-        for network in objects(spec.get("Networks"))
-    ]
+    node, addresses = text(raw.get("NodeID") or ""), addresses_of(raw)
+    networks = (text(network.get("Target") or "") for network in objects(spec.get("Networks")))
+    return [Joined(container, node, network, addresses.get(network, "")) for network in networks]
+
+
+def addresses_of(task: Json) -> dict[str, str]:
+    """The IPv4 address of a task by the id of each network on which it has one."""
+    return {
+        text((attachment.get("Network") or {}).get("ID")): address
+        for attachment in objects(task.get("NetworksAttachments"))
+        for interface in attachment.get("Addresses") or ()
+        if (address := ipv4(text(interface).partition("/")[0]))
+    }

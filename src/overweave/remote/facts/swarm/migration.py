@@ -22,8 +22,6 @@ from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.parsing import NONSENSE, objects, reading_answer, text, text_map
 
-from .records import INGRESS
-
 QUERY = query_file('cat "$1"', MOVE)
 OURS = frozenset({PROBE_LABEL, SPEC_LABEL})
 
@@ -128,7 +126,7 @@ def look_at_migration(reader: Reader, host: HostFacts) -> Moving:
         of_store = [network for network in engine.networks if network.scope == "global"]
         networks = tuple(parse_network(reader.engine.network(network.id)) for network in of_store)
         names = {network.name for network in networks} | set(note.networks if note else ())
-        names |= {n.name for n in engine.networks if n.scope == "swarm" and n.name != INGRESS}
+        names |= {n.name for n in engine.networks if n.scope == "swarm" and not n.is_ingress}
         on = {a.container for a in engine.attachments if a.network_name in names}
         wanted = [
             c.name

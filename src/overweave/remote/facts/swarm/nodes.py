@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from ipaddress import ip_network
 
 from overweave.core.command import query_script
 from overweave.core.printable import one_line
@@ -46,6 +47,12 @@ class Member:
     def active(self) -> bool:
         return self.state == "active"
 
+    @property
+    def managers(self) -> dict[str, int]:
+        """The ports of the ``remotes``, by address."""
+        parts = (remote.rpartition(":") for remote in self.remotes)
+        return {address: int(port) for address, _, port in parts if port.isdecimal() and len(port) < 6}
+
 
 @dataclass(frozen=True)
 class Node:
@@ -55,6 +62,7 @@ class Node:
     - ``manager`` is reachable, unreachable or unknown, and "" for a worker.
     - ``authority`` is the one that issued its certificate, and the one that it trusts, in the form of
       `Cluster`. Engines before 17.06 don't report it.
+    - ``address`` is the one from which it calls the managers. A manager is called at its ``raft_address``.
     """
 
     id: str
@@ -68,6 +76,7 @@ class Node:
     version: int = 0
     spec: Mapping[str, Json] = field(default_factory=dict, compare=False)
     authority: str = ""
+    raft_address: str = ""
 
     @property
     def ready(self) -> bool:
@@ -83,6 +92,7 @@ class Cluster:
       have them.
     - ``external`` is the URL of an authority outside the swarm, "" if the managers issue the certificates.
     - ``autolock``: managers wait for a key when they start.
+    - ``pools`` are the ranges from which new networks get their subnets. Before 18.09, it reports none.
     - ``spec`` belongs to ``version``.
     """
 
@@ -92,6 +102,7 @@ class Cluster:
     rotating: bool = False
     external: str = ""
     autolock: bool = False
+    pools: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -160,6 +171,7 @@ def _cluster(raw: Json) -> Cluster:
         rotating=raw.get("RootRotationInProgress") is True,
         external=one_line(authorities[0].get("URL") or "somebody else", 200) if authorities else "",
         autolock=(spec.get("EncryptionConfig") or {}).get("AutoLockManagers") is True,
+        pools=tuple(str(ip_network(text(pool), strict=False)) for pool in raw.get("DefaultAddrPool") or ()),
     )
 
 
@@ -183,4 +195,5 @@ def _node(raw: Json) -> Node:
         version=whole((raw.get("Version") or {}).get("Index") or 0),
         spec=dict(spec),
         authority=_authority(raw.get("Description") or {}),
+        raft_address=text(manager.get("Addr") or "").rpartition(":")[0],
     )

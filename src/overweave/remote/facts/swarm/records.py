@@ -80,7 +80,7 @@ def records(facts: FleetFacts, endpoints: tuple[Endpoint, ...] = ()) -> Records 
 
 def _carries(network: NetworkFact) -> bool:
     # The ingress network has endpoints of its own, which belong to no container.
-    return network.driver == "overlay" and network.scope == "swarm" and network.name != INGRESS
+    return network.driver == "overlay" and network.scope == "swarm" and not network.is_ingress
 
 
 def _network(network: NetworkFact) -> Network:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from overweave.core.command import query_file
@@ -16,6 +16,7 @@ from overweave.remote.facts.engine import NOBODYS, Engine
 from overweave.remote.facts.parsing import NONSENSE, reading_answer, text
 
 from .migration import parse_container
+from .nodes import ACTIVE, Node
 
 Seats = Mapping[str, Mapping[str, Mapping[str, Any]]]
 """The settings of ``EndpointConfig``, by container and network."""
@@ -23,14 +24,19 @@ Seats = Mapping[str, Mapping[str, Mapping[str, Any]]]
 
 @dataclass(frozen=True)
 class Rejoin:
-    """``node`` is the id that the host had, with its ``labels``. ``stand_in`` is the id of a worker that
+    """``node`` is the id that the host had, "" if nobody knows one. ``stand_in`` is the id of a worker that
     manages the swarm meanwhile, "" if others do."""
 
-    node: str
-    manager: bool
-    labels: Mapping[str, str]
-    stand_in: str
-    seats: Seats
+    node: str = ""
+    manager: bool = False
+    labels: Mapping[str, str] = field(default_factory=dict)
+    stand_in: str = ""
+    seats: Seats = field(default_factory=dict)
+    availability: str = ACTIVE
+
+    @classmethod
+    def of(cls, node: Node) -> Rejoin:
+        return cls(node.id, bool(node.manager), node.spec.get("Labels") or {}, availability=node.availability)
 
     def text(self) -> str:
         return json.dumps(asdict(self), indent=1, sort_keys=True)
@@ -43,7 +49,12 @@ def read_note(reader: Reader) -> Rejoin:
         raw = json.loads(result.stdout)
         seats = {text(c): {text(n): dict(s) for n, s in on.items()} for c, on in raw["seats"].items()}
         return Rejoin(
-            text(raw["node"]), raw["manager"] is True, dict(raw["labels"]), text(raw["stand_in"]), seats
+            text(raw["node"]),
+            raw["manager"] is True,
+            dict(raw["labels"]),
+            text(raw["stand_in"]),
+            seats,
+            text(raw.get("availability", ACTIVE)),
         )
     except NONSENSE as e:
         raise Refused(

@@ -9,7 +9,7 @@ from tests.golden.site import inventory_of
 from tests.golden.test_plans import deployed
 
 from overweave.core.errors import Refused
-from overweave.hosts.rejoin_swarm import make_note, rejoin
+from overweave.overlay.swarm_mode.rejoin import make_note, rejoin
 from overweave.remote.steps import (
     FinishBoot,
     InstallUnit,

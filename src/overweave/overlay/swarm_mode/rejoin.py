@@ -1,4 +1,4 @@
-"""Leads a node out of its swarm and back in: only so does it get another address. Pure.
+"""Leads a node out of its swarm and back in: for another address, or because it has lost its place. Pure.
 
 The host's note says what it had. So each phase sees what is left to do, wherever an earlier run stopped.
 """
@@ -14,15 +14,13 @@ from overweave.overlay import address_unit, anchor, boot_unit
 from overweave.overlay.addresses import addresses
 from overweave.overlay.phases import make_plan_of
 from overweave.overlay.preflight import swarm_nodes
-from overweave.overlay.swarm_mode.nodes import hosts_by_node, member_of
-from overweave.overlay.swarm_mode.phases import PORT, remove_node
 from overweave.overlay.tunnel.move import update_routes
 from overweave.overlay.tunnel.phases import install
 from overweave.remote.facts.before import REJOIN
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.swarm.nodes import Member, Node
+from overweave.remote.facts.swarm.nodes import ACTIVE, Member, Node
 from overweave.remote.facts.swarm.rejoin import Rejoin, Seats
 from overweave.remote.steps import (
     ChangeRole,
@@ -41,10 +39,15 @@ from overweave.remote.steps import (
     some,
 )
 
+from .endpoints import control_addresses, manager_ports
+from .nodes import hosts_by_node, member_of
+from .phases import remove_node
+from .strays import clones, describe_clone
+
 WHY = "a node keeps the address with which it joined"
 
 
-def rejoin(facts: FleetFacts, name: str, note: Rejoin) -> Plan:
+def rejoin(facts: FleetFacts, name: str, note: Rejoin, why: str = WHY) -> Plan:
     """Raises `Refused` if the note is about another host, as on a cloned machine."""
     if (owner := hosts_by_node(facts).get(note.node, name)) != name:
         raise Refused(f"{REJOIN} is about the node of {owner}", host=name, hint="remove it, and try again")
@@ -59,14 +62,14 @@ def rejoin(facts: FleetFacts, name: str, note: Rejoin) -> Plan:
         reconnect,
         finish,
     )
-    return make_plan_of(phases, Turn(facts, name, note))
+    return make_plan_of(phases, Turn(facts, name, note, why))
 
 
-def as_left(facts: FleetFacts, name: str) -> FleetFacts:
+def as_left(facts: FleetFacts, name: str, state: str = "pending") -> FleetFacts:
     """The facts as if a host was just joining: it gets the address that a new one would."""
     host = facts.hosts[name]
     assert isinstance(host.engine, Engine)
-    left = replace(host, engine=replace(host.engine, member=Member("pending")))
+    left = replace(host, engine=replace(host.engine, member=Member(state)))
     return replace(facts, hosts={**facts.hosts, name: left})
 
 
@@ -82,7 +85,9 @@ def make_note(facts: FleetFacts, name: str, seats: Seats) -> Rejoin:
     node = facts.node(name)
     if node is None or facts.swarm is None:
         raise Refused("it is no node of this swarm", host=name, hint="`fab deploy-overlay` lets it join")
-    refuse(swarm_nodes.refused(facts, (name,)))
+    if original := clones(facts).get(name):
+        raise Refused(describe_clone(original), host=name, hint=swarm_nodes.NEW_NODE)
+    refuse(swarm_nodes.refused(facts, (name,) if seats else ()))
     others = [n for n in facts.swarm.nodes.values() if n.manager and n.id != node.id]
     if node.manager and others and 2 * sum(other.ready for other in others) <= len(others):
         raise Refused(
@@ -91,7 +96,7 @@ def make_note(facts: FleetFacts, name: str, seats: Seats) -> Rejoin:
             hint="bring back those that are down, or remove them: `fab remove-host NAME --dead`",
         )
     stand_in = "" if others else _stand_in(facts, name)
-    return Rejoin(node.id, bool(node.manager), node.spec.get("Labels") or {}, stand_in, seats)
+    return replace(Rejoin.of(node), stand_in=stand_in, seats=seats)
 
 
 def _stand_in(facts: FleetFacts, name: str) -> str:
@@ -116,6 +121,7 @@ class Turn:
     facts: FleetFacts
     name: str
     note: Rejoin
+    why: str
 
     @property
     def host(self) -> HostFacts:
@@ -123,17 +129,32 @@ class Turn:
 
     @property
     def has_left(self) -> bool:
-        return self.facts.node_id(self.name) != self.note.node
+        return not self.note.node or self.facts.node_id(self.name) != self.note.node
 
     @cached_property
     def address(self) -> str:
-        return new_address(self.facts, self.name)
+        return (
+            addresses(self.facts)[0][self.name].address
+            if self.is_back
+            else new_address(self.facts, self.name)
+        )
+
+    @property
+    def is_back(self) -> bool:
+        return self.has_left and member_of(self.host).there
+
+    @property
+    def seats(self) -> Seats:
+        """No container can join on a node that is drained or paused."""
+        return self.note.seats if self.note.availability == ACTIVE else {}
 
     @cached_property
     def via(self) -> str:
         """The host that manages the swarm meanwhile. Raises `Refused` if none was named."""
         stand_in = hosts_by_node(self.facts).get(self.note.stand_in)
-        if via := stand_in or self.facts.manager(self.facts.fleet.names, besides=self.name):
+        if via := stand_in or self.facts.manager(
+            self.facts.fleet.names, besides="" if self.is_back else self.name
+        ):
             return via
         raise Refused("no other manager was named", host=self.name, hint="name all hosts of the swarm")
 
@@ -144,9 +165,7 @@ class Turn:
     @property
     def other_networks(self) -> list[str]:
         """Those of the host's containers, besides the overlay."""
-        return sorted(
-            {n for seats in self.note.seats.values() for n in seats} - {self.facts.fleet.network.name}
-        )
+        return sorted({n for seats in self.seats.values() for n in seats} - {self.facts.fleet.network.name})
 
     def node(self, id_: str) -> Node | None:
         return self.facts.swarm.nodes.get(id_) if self.facts.swarm else None
@@ -164,12 +183,12 @@ def hand_over(turn: Turn) -> Iterator[Stage]:
         why = "the swarm needs a manager meanwhile"
         yield Stage("stand-in", (ChangeRole(turn.name, why, stand_in.id, turn.via, True),))
     if (old := turn.node(turn.note.node)) and old.manager:
-        yield Stage("fewer managers", (ChangeRole(turn.via, WHY, old.id, turn.name, False),))
+        yield Stage("fewer managers", (ChangeRole(turn.via, turn.why, old.id, turn.name, False),))
 
 
 def leave(turn: Turn) -> Stage:
     """Leave the swarm. The engine takes its containers off the swarm's networks, and lets them run."""
-    return Stage("leave", () if turn.has_left else (LeaveSwarm(turn.name, WHY),))
+    return Stage("leave", () if turn.has_left else (LeaveSwarm(turn.name, turn.why),))
 
 
 def change_tunnel(turn: Turn) -> tuple[Stage, ...]:
@@ -184,12 +203,11 @@ def join(turn: Turn) -> Stage:
         *boot_unit.install(name, turn.host.boot, turn.address, {}),
         *address_unit.update(turn.facts.fleet.host(name), turn.host.address_unit),
     ]
-    if not (turn.has_left and member_of(turn.host).there):
-        listed = tuple(remote for remote in manager.remotes if remote.startswith(f"{manager.address}:"))
-        remotes = listed or (f"{manager.address}:{PORT}",)
-        steps.append(
-            JoinSwarm(name, "that is its address now", turn.address, turn.via, remotes, note.manager)
-        )
+    if not turn.is_back:
+        ports, control = manager_ports(turn.facts), control_addresses(as_left(turn.facts, name))[name].address
+        remotes = (f"{manager.address}:{ports[turn.via]}",)
+        how = note.manager, ports[name], turn.address, note.availability
+        steps.append(JoinSwarm(name, turn.why, control, turn.via, remotes, *how))
     if note.labels:
         steps.append(LabelNode(name, "services may be placed by them", turn.via, note.labels))
     return Stage("join", tuple(steps))
@@ -198,7 +216,8 @@ def join(turn: Turn) -> Stage:
 def run_anchor(turn: Turn) -> Stage:
     """Run a new anchor while the old node still holds the addresses of the host's containers. Otherwise the
     anchor, or the node's load balancer that comes with it, may get one of them."""
-    anchors = anchor.anchors(turn.facts, gone=False, anew=not turn.has_left)
+    is_open = turn.note.availability == ACTIVE
+    anchors = anchor.anchors(turn.facts, gone=False, anew=not turn.is_back) if is_open else []
     networks = turn.other_networks if turn.node(turn.note.node) else ()
     why = "the node takes an address there before its containers do"
     visits = (ConnectContainer(turn.name, why, turn.anchor, network) for network in networks)
@@ -215,13 +234,14 @@ def reconnect(turn: Turn) -> Stage:
     """Connect the users' containers, with their addresses and aliases."""
     steps = (
         ReconnectContainer(turn.name, "it was there before", container, network, settings)
-        for container, seats in turn.note.seats.items()
+        for container, seats in turn.seats.items()
         for network, settings in seats.items()
     )
     back = (
         LeaveNetwork(turn.name, "the containers are there", turn.anchor, n, n) for n in turn.other_networks
     )
-    return Stage("containers", (*steps, *back, FinishBoot(turn.name, "it may have booted without its swarm")))
+    boot = [FinishBoot(turn.name, "it may have booted without its swarm")] if turn.note.node else []
+    return Stage("containers", (*steps, *back, *boot))
 
 
 def finish(turn: Turn) -> Stage:

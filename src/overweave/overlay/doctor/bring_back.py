@@ -1,0 +1,62 @@
+"""The repair of a host that is not exactly one node of its swarm."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+
+from overweave.core.findings import Severity
+from overweave.overlay.gateway_bridge import make_bridge_first
+from overweave.overlay.session import Session
+from overweave.overlay.swarm_mode.managers import running_engine
+from overweave.overlay.swarm_mode.rejoin import as_left, rejoin
+from overweave.overlay.swarm_mode.strays import Kind, Stray, recorded_seats, strays
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.swarm.nodes import INACTIVE
+from overweave.remote.facts.swarm.rejoin import Rejoin, look_at_seats, read_note
+from overweave.remote.steps import JoinSwarm, LeaveSwarm, Plan, Stage, Step
+
+from .fault import Fault
+from .swarm import CHECK_OF
+
+
+def plan_return(session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Iterable[Step]) -> Plan:
+    """The plan for the first such host, since each one changes what a majority is. Empty if there is none, or
+    while the tunnel below is broken. No host joins twice in one repair."""
+    findings = [fault.finding for fault in faults]
+    if any(f.check.startswith("tunnel.") and f.severity is Severity.ERROR for f in findings):
+        return Plan()
+    lasting = {(finding.host, finding.check) for finding in findings}
+    joined = {step.host for step in done if isinstance(step, JoinSwarm)}
+    for stray in strays(facts):
+        if (stray.host, CHECK_OF[stray.kind]) in lasting and (
+            stray.kind is Kind.TWICE or stray.host not in joined
+        ):
+            return make_bridge_first(_plan(session, facts, stray), facts)
+    return Plan()
+
+
+def _plan(session: Session, facts: FleetFacts, stray: Stray) -> Plan:
+    name = stray.host
+    if stray.kind is not Kind.CLONE:
+        return rejoin(facts, name, _note(session, facts, stray), why=stray.seen)
+    # Its containers are copies, too: on the overlay they would answer in the names of the originals.
+    leave = Stage("leave", (LeaveSwarm(name, stray.seen),))
+    return Plan((leave, *rejoin(as_left(facts, name, INACTIVE), name, Rejoin(), why=stray.seen).stages))
+
+
+def _note(session: Session, facts: FleetFacts, stray: Stray) -> Rejoin:
+    name, engine = stray.host, running_engine(facts, stray.host)
+    assert engine is not None
+    assert facts.swarm is not None
+    if stray.kind is Kind.UNDER_WAY:
+        return read_note(session.hosts[name])
+    note = Rejoin.of(stray.records[0]) if stray.records else Rejoin(facts.node_id(name))
+    if stray.kind is Kind.CUT_OFF:
+        return replace(note, seats=look_at_seats(session.hosts[name], engine))
+    if now := facts.node(name):
+        # What somebody has set on the new node counts more.
+        note = replace(note, labels={**note.labels, **Rejoin.of(now).labels}, availability=now.availability)
+    return replace(
+        note, seats=recorded_seats(facts, facts.swarm, engine, stray.records[0]) if stray.records else {}
+    )

@@ -1,0 +1,38 @@
+"""All hosts of a swarm lose their power, and nobody runs a command."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+from tests.lab import drill, swarms
+from tests.lab.bed import GREEN
+
+from overweave.lab.waiting import wait_for
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+CALLS = ("sh", "-ec", "for n in 1 2 3; do ping -c 1 -w 1 app-host$n; done")
+
+
+@pytest.mark.parametrize("managers", [1, 3])
+@pytest.mark.parametrize("engine", ["26", "28"])
+def test_containers_come_back_and_reach_each_other(engine, managers, tmp_path):
+    with swarms.hosts_with(engine, tmp_path) as bed:
+        bed.write(bed.inventory.name, bed.wanted() | {"swarm": {"managers": managers}})
+        bed.deploy().ok()
+        for host, policy in zip(bed.hosts, ("always", "unless-stopped", "always"), strict=True):
+            swarms.run(bed, host.name, f"app-{host.name}", f"--network overweave --restart {policy}")
+        swarms.run(bed, "host2", "stopped", "--network overweave --restart unless-stopped")
+        bed.do("host2", "docker stop stopped")
+
+        def all_talk():
+            return all(host.run(("docker", "exec", f"app-{host.name}", *CALLS)).ok for host in bed.hosts)
+
+        for _ in range(2):
+            drill.off(bed.hosts)
+            power = time.monotonic()
+            drill.on(bed.hosts)
+            wait_for(all_talk, 180, "containers that reach each other by name")
+            print(f"Docker {engine}, {managers} managers: whole after {time.monotonic() - power:.0f} s")
+            bed.prove(GREEN)
+        assert bed.do("host2", "docker ps -qf name=stopped") == ""

@@ -1,0 +1,68 @@
+"""A fleet with a cluster store goes from Docker 20.10 to 28 by runbooks, while a counter counts."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+from tests.lab import swarms
+from tests.lab.bed import NOTHING_TO_DO, SLOT, bed_of, fresh
+from tests.lab.counter import counting
+
+from overweave.lab import image
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(900)]
+PROGRAMS = (
+    *("sbin/dockerd", "sbin/docker-proxy", "sbin/runc"),
+    *("bin/docker", "bin/containerd", "bin/containerd-shim-runc-v2"),
+)
+AT = "/opt/docker28"
+INSTALL = (
+    f"systemctl stop docker.socket docker containerd && cp -r --remove-destination {AT}/usr / "
+    "&& systemctl start docker"
+)
+
+
+def bundle(folder: Path) -> Path:
+    """The programs of Docker 28 with their own libraries: Debian 11 has no packages of them."""
+    root = image.ensure("28", str).rootfs
+    for program in PROGRAMS:
+        copy = folder / "usr" / program
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(root / "usr" / program, copy)
+        needs = subprocess.run(("chroot", root, "ldd", f"/usr/{program}"), capture_output=True, text=True)
+        for library in re.findall(r"/(\S+)", needs.stdout):
+            shutil.copy(root / library, folder)
+        for loader in folder.glob("ld-linux*") if needs.returncode == 0 else ():
+            for change in (
+                ("--set-interpreter", f"{AT}/{loader.name}"),
+                ("--force-rpath", "--set-rpath", AT),
+            ):
+                subprocess.run(("patchelf", *change, copy), check=True)
+    return folder
+
+
+def test_no_write_is_lost(tmp_path):
+    programs = bundle(tmp_path / "docker28")
+    upgrade = ("runbook.engine-upgrade", "--to", "28", "--by", INSTALL, "--yes")
+    with bed_of(fresh(f"s{SLOT}", 3, f"{swarms.LAN}.0/24"), tmp_path) as bed:
+        for host in bed.hosts:
+            shutil.copytree(programs, f"/proc/{host.pid}/root{AT}")
+            bed.do(host.name, f"for program in {AT}/usr/sbin/*; do $program --version; done")
+        bed.deploy().ok()
+        with counting(bed, "host1", ["host2", "host3"]) as counter:
+            assert "fab runbook.leave-cluster-store" in swarms.commands(bed.fab(*upgrade))
+            for words in (("runbook.leave-cluster-store", "--yes"), upgrade):
+                begun = time.time()
+                bed.fab(*words, seconds=400).ok()
+                counter.wait()
+                figures = counter.figures(begun)
+                print(f"{words[0]}: {time.time() - begun:.0f} s, {figures}")
+                assert (figures.lost, figures.acknowledged > 0) == (0, True)
+        for host in bed.hosts:
+            assert bed.do(host.name, "docker version -f {{.Server.Version}}").startswith("28.")
+        assert bed.deploy().ok().out == NOTHING_TO_DO
