@@ -61,6 +61,7 @@ nav:
   - Reference:
       - The inventory, key by key: reference/inventory.md
       - All tasks: reference/tasks.md
+      - Tasks by engine: reference/engines.md
       - Exit codes: reference/exit-codes.md
       - Reports: reference/reports.md
       - Measurements: reference/measurements.md

@@ -30,11 +30,11 @@ def had(bed):
     return bed.do("host1", NODES), bed.do("host2", SEATS), bed.living("host2")
 
 
-def is_mended(bed, seen, before, name="app-host2"):
+def is_mended(bed, seen, before, name="app-host2", *, restarts=False):
     found = bed.fab("doctor")
     assert (found.status, seen in found.out, "fix: `fab rep" in found.out) == (1, True, True), found
     bed.fab("repair", "--yes").ok()
-    assert had(bed) == before
+    assert had(bed)[0] == before[0] if restarts else had(bed) == before
     bed.prove(GREEN)
     bed.do("host1", f"docker exec overweave-anchor-overweave-host1 ping -c 1 -w 10 {name}")
 
@@ -86,5 +86,5 @@ def test_a_clone_becomes_a_node_of_its_own_and_the_original_stays(original, tmp_
         seen = f"host3: it is a clone of {original}"
         for task in (("deploy-overlay",), ("replace-address", "host3")):
             assert seen in bed.fab(*task, "--yes").said
-        is_mended(bed, seen, before, "web")
+        is_mended(bed, seen, before, "web", restarts=original == "host2")
         assert bed.do(original, "docker info -f {{.Swarm.NodeID}}") == node

@@ -8,6 +8,7 @@ from overweave.core.printable import one_line
 from overweave.overlay.anchor import existing_anchors
 from overweave.overlay.preflight.swarm_nodes import CLOSED, has_ingress
 from overweave.overlay.preflight.swarm_nodes import closed as nodes_closed
+from overweave.overlay.restarts import restart
 from overweave.overlay.swarm_mode import managers as lock
 from overweave.overlay.swarm_mode.endpoints import manager_ports
 from overweave.overlay.swarm_mode.nodes import sitting_out
@@ -212,11 +213,15 @@ def certificates(live: Live, places: Places) -> list[Fault]:
 
 def gossip(live: Live, places: Places) -> list[Fault]:
     """Each network of a swarm has its own gossip, between the engines that have containers on it."""
-    faults = []
+    faults, displaced = [], {}
     for network in live.records.networks.values() if live.records else ():
         # Engines gossip at the address that they joined with, which may not be the one that takes VXLAN.
         hosts = {place.host for place in places.on(network.id) if place.vtep}
         joined_at = {host: _joined_at(live, host) for host in live.hosts if host in hosts}
+        for host, at in joined_at.items():
+            if (peers := live.hosts[host].peers.get(network.id)) and at not in peers:
+                displaced[host] = _displaced(live, host)
+        joined_at = {host: at for host, at in joined_at.items() if host not in displaced}
         for host in joined_at:
             peers = live.hosts[host].peers.get(network.id)
             missing = [other for other, at in joined_at.items() if peers is not None and at not in peers]
@@ -228,7 +233,15 @@ def gossip(live: Live, places: Places) -> list[Fault]:
                 )
                 fault = error("swarm.gossip", seen, matters=MATTERS, fix=fix, host=host)
                 faults.append(Fault(fault, moment=SECONDS))
-    return faults
+    return [*displaced.values(), *faults]
+
+
+def _displaced(live: Live, host: str) -> Fault:
+    """The gossip takes a new member at a known address for the old one after a restart. So a clone displaces
+    its original, which stays out when the clone is gone (measured with 28.5)."""
+    seen = "the gossip has dropped this engine, as it does when a clone comes with its address"
+    finding = error("swarm.gossip", seen, matters=MATTERS, fix="`fab repair` restarts the engine", host=host)
+    return Fault(finding, (restart(host, seen, live.facts.hosts[host].engine, same=True),), SECONDS)
 
 
 def _joined_at(live: Live, host: str) -> str:

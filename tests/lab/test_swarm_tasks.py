@@ -1,0 +1,76 @@
+"""The tasks for a swarm on every engine. With OVERWEAVE_GOLDEN=write it writes docs/reference/engines.md."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+
+import pytest
+from tests.lab import swarms
+from tests.lab.bed import CHECKOUT, Bed
+
+from overweave.lab.waiting import wait_for
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+PAGE = CHECKOUT / "docs/reference/engines.md"
+ENGINES = {"20.10-consul": "20.10", "26": "26", "28": "28"}
+HEAD = """\
+# Tasks by engine
+
+Each column is one swarm of three lab hosts, on which these commands ran in this order. "ok" is exit code 0.
+`scripts/test --long tests/lab/test_swarm_tasks.py` runs them, and compares the outcome with this page.
+[Other backends](../backends.md) have a table of their own. `prove-services` needs a kernel with IPVS, and
+runs on [virtual machines](../vagrant.md).
+
+"""
+
+
+def life(bed: Bed) -> Iterator[str]:
+    """The commands, and between them what gives each its work."""
+    wanted = bed.wanted() | {
+        "swarm": {"managers": 1, "autolock": True},
+        "networks": {"shop": {"driver": "overlay"}},
+    }
+    bed.write(bed.inventory.name, wanted)
+    yield from ("backends", "preflight", "plan-overlay", "deploy-overlay --yes", "apply-networks --yes")
+    swarms.run(bed, "host1", "client")
+    swarms.run(bed, "host2", "web")
+    yield from ("validate-overlay", "status", "doctor", "networks", "trace client web", "audit")
+    yield "bench-overlay --seconds 1 -H host1,host2"
+    bed.do("host2", "docker swarm leave")
+    yield "repair --yes"
+    bed.do("host2", "docker rm -f web")
+    bed.do("host1", "docker rm -f client")
+    yield from ("remove-host host3 --yes", "add-host host3 --yes")
+    yield from ("rotate-join-tokens", "rotate-certificates", "rotate-unlock-key", "swarm-unlock-key FILE")
+    bed.do("host1", "systemctl restart docker")
+    yield "unlock-swarm --key FILE"
+    wait_for(lambda: bed.do("host1", "docker ps -qf name=overweave-anchor"), 60, "the anchor")
+    at = f"{swarms.LAN}.22"
+    bed.do("host2", f"ip address add {at}/32 dev eth0; ip route add {swarms.LAN}.0/25 dev eth0 src {at}")
+    wanted["hosts"]["host2"]["advertise"], wanted["swarm"]["autolock"] = at, False
+    bed.write(bed.inventory.name, wanted)
+    yield "replace-address host2 --yes"
+    yield from ("deploy-overlay --encrypt --yes", "rotate-tunnel-keys", "leave-tunnel --yes")
+    yield from ("runbook.rolling-engine-restart --yes", "destroy-overlay --yes")
+
+
+def test_the_page_says_what_happens(tmp_path_factory):
+    rows, failed = {}, []
+    for engine in ENGINES:
+        with swarms.hosts_with(engine, tmp_path_factory.mktemp("tasks")) as bed:
+            for command in life(bed):
+                ran = bed.fab(*command.replace("FILE", str(bed.folder / "key")).split())
+                rows.setdefault(command, []).append(f"exit code {ran.status}" if ran.status else "ok")
+                if ran.status:
+                    failed.append(f"Docker {engine}: {command}: {ran.out[-1000:]!r} {ran.said!r}")
+    lines = [
+        f"| `fab` | {' | '.join(f'Docker {version}' for version in ENGINES.values())} |",
+        "|---" * 4 + "|",
+    ]
+    lines += [f"| `{command}` | {' | '.join(cells)} |" for command, cells in rows.items()]
+    page = HEAD + "\n".join(lines) + "\n"
+    if os.environ.get("OVERWEAVE_GOLDEN") == "write":
+        PAGE.write_text(page)
+    assert not failed, "; ".join(failed)
+    assert PAGE.read_text() == page
