@@ -70,7 +70,8 @@ def test_a_swarm_is_taken_as_it_is_and_what_is_wrong_with_it_is_told_with_what_m
 
 
 def move_to_another_address(bed):
-    """host2, with a container and a label, by a run that is interrupted and one that goes on."""
+    """host2, with a container and a label, by a run that is interrupted and one that goes on. Then it leaves,
+    and is brought back."""
     image, wanted = bed.wanted()["images"]["probe"], bed.wanted()
     bed.do("host1", "docker node update --label-add disk=ssd host2")
     on_it = "--network overweave --network-alias web --ip 10.211.7.7"
@@ -90,5 +91,8 @@ def move_to_another_address(bed):
     assert bed.do("host2", "docker info -f {{.Swarm.NodeAddr}}") == f"{AT}.22\n"
     assert bed.do("host1", "docker node inspect -f {{.Spec.Labels}} host2") == "map[disk:ssd]\n"
     assert "from 10.211.7.7" in bed.do("host1", "docker exec overweave-anchor-overweave-host1 ping -c 1 web")
+    bed.do("host2", "docker swarm leave")
+    assert "host2: the engine has left the swarm" in bed.fab("repair", "--yes").ok().out
+    assert "10.211.7.7/16" in bed.do("host2", "docker exec app-host2 ip address")
     assert bed.living("host2") == before
     bed.do("host2", "docker rm -f app-host2")
