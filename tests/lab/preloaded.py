@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import atexit
 import gc
+import importlib
 import json
 import os
+import pkgutil
 import runpy
 import signal
 import socket
@@ -17,7 +19,6 @@ import subprocess
 import sys
 import threading
 from functools import cache
-from pathlib import Path
 
 MESSAGE = 1 << 16
 """Bytes of the longest request: arguments, folder and environment."""
@@ -128,11 +129,11 @@ def _end(status):
 if __name__ == "__main__":
     import jinja2  # noqa: F401
 
-    import overweave.cli.program  # noqa: F401
-    from overweave.cli.collection import collect
+    import overweave
 
-    # This imports the modules of all tasks, which takes the time.
-    collect(Path.cwd())
+    # All modules: commands import many of them only when they come to need them.
+    for module in pkgutil.walk_packages(overweave.__path__, "overweave."):
+        importlib.import_module(module.name)
     sys.argv = serve(socket.socket(fileno=int(sys.argv[1])))
     sys.path[0] = os.path.dirname(sys.argv[0])
     try:

@@ -1,7 +1,10 @@
 """The command line: Fabric tasks, the executor that runs them over a fleet, the `overweave` program."""
 
+import atexit
 import gc
 
 # A command starts by importing hundreds of modules, which all stay. At its usual pace, the collector of
 # garbage walks through them again and again.
 gc.set_threshold(50_000, 10, 10)
+# And once more when Python ends, only to free memory that the system is about to take back.
+atexit.register(gc.freeze)

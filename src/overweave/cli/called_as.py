@@ -6,8 +6,10 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
-from rich.text import Text
+if TYPE_CHECKING:
+    from rich.text import Text
 
 FAB = re.compile(r"(?<![\w./-])fab(?= (?:-|[a-z]))")
 """Messages and help are written with this name, before a task or an option."""
@@ -36,5 +38,5 @@ def own_text(text: Text) -> Text:
         return text
     parts = list(text.divide([edge for name in names for edge in name.span()]))
     # The name may be longer than before, and keeps its style.
-    parts[1::2] = [Text(_program, part.spans[0].style if part.spans else "") for part in parts[1::2]]
+    parts[1::2] = [type(text)(_program, part.spans[0].style if part.spans else "") for part in parts[1::2]]
     return text.blank_copy().join(parts)

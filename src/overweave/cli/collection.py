@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection as Several
-from collections.abc import Iterator
+from collections.abc import Callable, Sequence
+from functools import partial
 from importlib import import_module
+from itertools import takewhile
 from pathlib import Path
 
 from invoke.collection import Collection
 
-from . import find_runbooks
+from . import catalogue, find_runbooks
+from .habits import HELP
 
 TASKS = {
     "overlay": ("deploy-overlay", "preflight", "validate-overlay", "plan-overlay", "destroy-overlay"),
@@ -38,47 +40,65 @@ TASKS = {
 }
 """The modules with tasks that have no prefix, and these tasks."""
 LAB, RUNBOOK = "lab", "runbook"
-NEEDS_ALL = ("--list", "-l", "--complete")
+LAB_HELP = "Tasks of the lab: real hosts on this machine, to try, test and break things."
+LIST = ("--list", "-l")
 
 OURS = Path(__file__).parent / "playbooks"
 """In a checkout the same folder as its playbooks/."""
 
 
-def collect(folder: Path, words: Several[str] = ()) -> Collection:
+def collect(folder: Path, words: Sequence[str] | None = None) -> Collection:
     """The tasks for fleets, those of the lab under ``lab.``, and runbooks: our own, and those in
     ``folder``/playbooks, which replace ours of the same name.
 
-    If ``words``, a command line, names some of them, only their modules are imported: all of them together
-    take longer than most tasks.
+    With ``words``, a command line, only the modules of the tasks that it runs are imported. The other tasks
+    come from the catalogue.
     """
-    parts = [*_named_parts(words)] or [*TASKS, LAB, RUNBOOK]
-    root = Collection()
-    for module in TASKS:
-        if module in parts:
-            for task in _tasks_of(module).tasks.values():
-                root.add_task(task)
-    if LAB in parts:
-        root.add_collection(_tasks_of(LAB), name=LAB)
-    if RUNBOOK in parts:
-        root.add_collection(_runbooks(folder))
+    listed = {} if words is None else catalogue.read()
+    named = set(words or ())
+    run = _may_run(words or ())
+
+    def add(to: Collection, part: str, load: Callable[[], Collection]) -> None:
+        entries = {".".join(filter(None, (to.name, entry["name"]))): entry for entry in listed.get(part, ())}
+        if entries and run.isdisjoint((*entries, *TASKS.get(part, ()))):
+            tasks = [catalogue.Listed(entry, load, names=name in named) for name, entry in entries.items()]
+        else:
+            tasks = list(load().tasks.values())
+        for task in tasks:
+            to.add_task(task)
+
+    root, lab, runbooks = Collection(), Collection(LAB), Collection(RUNBOOK)
+    lab.__doc__ = LAB_HELP
+    for module in (*TASKS, LAB):
+        add(lab if module == LAB else root, module, partial(_tasks_of, module))
+    root.add_collection(lab)
+    # A user's runbook may import anything, so other tasks don't load it.
+    is_other_task = not run.isdisjoint(root.task_names) and run.isdisjoint(LIST)
+    if not is_other_task or any(word.startswith(f"{RUNBOOK}.") for word in run):
+        for path in find_runbooks.modules(OURS):
+            add(runbooks, catalogue.key_of(path), partial(find_runbooks.load, [path]))
+        if (theirs := folder / "playbooks").resolve() != OURS.resolve():
+            add(runbooks, "", partial(find_runbooks.find, theirs))
+        root.add_collection(runbooks)
     return root
 
 
-def _named_parts(words: Several[str]) -> Iterator[str]:
-    if any(word.startswith(NEEDS_ALL) for word in words):
-        return
-    yield from (module for module, tasks in TASKS.items() if not set(tasks).isdisjoint(words))
-    yield from (part for part in (LAB, RUNBOOK) if any(word.startswith(f"{part}.") for word in words))
+def catalogue_text() -> str:
+    """What the catalogue should have."""
+    modules = {module: _tasks_of(module) for module in (*TASKS, LAB)}
+    runbooks = {catalogue.key_of(path): find_runbooks.load([path]) for path in find_runbooks.modules(OURS)}
+    return catalogue.text(modules | runbooks)
+
+
+def _may_run(words: Sequence[str]) -> set[str]:
+    """The words that may be tasks to run. Completion has its line after ``--``."""
+    own = list(takewhile(lambda word: word != "--", words))
+    return set() if own[:1] == ["help"] or not set(HELP).isdisjoint(own) else set(own)
 
 
 def _tasks_of(module: str) -> Collection:
     return Collection.from_module(import_module(f".{module}", __package__))
 
 
-def _runbooks(folder: Path) -> Collection:
-    runbooks = Collection(RUNBOOK)
-    theirs = folder / "playbooks"
-    for place in (OURS, theirs) if theirs.resolve() != OURS.resolve() else (OURS,):
-        for task in find_runbooks.find(place).tasks.values():
-            runbooks.add_task(task)
-    return runbooks
+if __name__ == "__main__":
+    catalogue.FILE.write_text(catalogue_text())

@@ -6,9 +6,8 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from overweave.core.errors import OverweaveError
-from overweave.inventory import load
 
-from . import fleet
+from .inventory_file import file_of
 
 FLAGS = ("-H", "--hosts")
 
@@ -33,8 +32,11 @@ def hosts(words: Sequence[str]) -> list[str]:
 
 def _host_names(file: str | None) -> list[str]:
     """Names of the hosts in the inventory that a command would use."""
+    # Here, and not above: only hosts need YAML.
+    from overweave.inventory.host_names import host_names
+
     try:
-        path = fleet.file_of((), file)
-        return list(load.load_fleet(path).names) if path else []
+        path = file_of((), file)
+        return host_names(path) if path else []
     except OverweaveError:
         return []

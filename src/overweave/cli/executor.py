@@ -22,7 +22,7 @@ from overweave.core.errors import Interrupted, OverweaveError, UsageError
 from overweave.core.printable import lines
 
 from . import called_as, options
-from .fleet import STDIN, VAGRANT
+from .inventory_file import STDIN, VAGRANT
 from .loudness import LOUDNESS, Loudness
 
 

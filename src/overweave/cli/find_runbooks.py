@@ -11,7 +11,7 @@ import copy
 import importlib.util
 import re
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -37,10 +37,20 @@ def find(folder: Path) -> Collection:
 
     A runbook that can't be loaded is in it, too, and says why when it is called.
     """
+    return load(modules(folder))
+
+
+def modules(folder: Path) -> list[Path]:
+    """The files that may be runbooks."""
+    return sorted(folder.glob("[a-z]*.py"))
+
+
+def load(paths: Iterable[Path]) -> Collection:
+    """`find`, for these files."""
     collection = Collection("runbook")
     broken: dict[str, UsageError] = {}
-    for path in sorted(folder.glob("[a-z]*.py")):
-        source = _source(path)
+    for path in paths:
+        source = source_of(path)
         names = runbooks(source, path.stem)
         if not names:
             continue
@@ -92,7 +102,7 @@ class Broken(ClusterTask):
         self.why = why
 
 
-def _source(path: Path) -> bytes:
+def source_of(path: Path) -> bytes:
     """The content of a file. Empty for a pipe, which might never end, and for a file that can't be read."""
     try:
         return path.read_bytes() if path.is_file() and path.stat().st_size <= LARGEST else b""

@@ -16,16 +16,8 @@ from overweave.inventory import build, decode, hosts_option, load, vagrant
 from overweave.inventory.fields import parse_subnet
 from overweave.inventory.load import Inventory
 
-VARIABLE = "OVERWEAVE_INVENTORY"
-LAB = Path("inventory/lab.yml")
-OWN = Path("inventory/overweave.yml")
-"""The inventory that `fab init` writes."""
-NAMED_LABS = "inventory/lab-*.yml"
-"""The inventories that `fab lab.up --name` writes. If there are several labs, the user has to choose."""
-STDIN = "-"
-VAGRANT = "vagrant:"
-"""Stands for the machines of vagrant/ in place of an inventory. A file after it says what else is wanted of
-them."""
+from .inventory_file import LAB, NAMED_LABS, OWN, STDIN, VAGRANT, VARIABLE, above
+
 MACHINES = Path("vagrant/Vagrantfile")
 PRIVATE = "eth1"
 """The interface by which machines of our Vagrantfile reach each other. Vagrant manages them by eth0, which is
@@ -86,11 +78,11 @@ def read(hosts: Sequence[str], file: str | None = None, *, may_be_lab: bool = Tr
     source = file or os.environ.get(VARIABLE)
     if source:
         return _read_source(source, hosts, asked=bool(file))
-    lab = _lab_inventory() if may_be_lab else None
+    lab = above(LAB) if may_be_lab else None
     known = load.read_file(lab) if lab else None
     if known and known.fleet and (not hosts or _any_known(hosts, known.fleet)):
         return known
-    if not hosts and (own := _above(OWN)):
+    if not hosts and (own := above(OWN)):
         return load.read_file(own)
     if not hosts and may_be_lab and (labs := sorted(Path().glob(NAMED_LABS))):
         raise UsageError(
@@ -107,21 +99,6 @@ def with_host(
     """`fleet`, and its host with this name or address, None if there is none."""
     chosen = fleet(hosts, file, may_be_lab=may_be_lab, **changes)
     return chosen, next((host for host in chosen.hosts if name in (host.name, host.access.address)), None)
-
-
-def file_of(hosts: Sequence[str], file: str | None = None, *, may_be_lab: bool = True) -> Path | None:
-    """The file that `fleet` reads. None if it needs no inventory, or one that is not a file."""
-    source = file or os.environ.get(VARIABLE)
-    if source == STDIN:
-        return None
-    if source and source.startswith(VAGRANT):
-        source = source.removeprefix(VAGRANT)
-        return Path(source).expanduser() if source else None
-    if source:
-        return Path(source).expanduser()
-    if hosts:
-        return None
-    return (_lab_inventory() if may_be_lab else None) or _above(OWN)
 
 
 def batch(text: str) -> Batch:
@@ -156,7 +133,7 @@ def _read_source(source: str, hosts: Sequence[str], *, asked: bool) -> Inventory
 
 
 def _vagrant(file: str, names: Sequence[str]) -> Fleet:
-    vagrantfile = _above(MACHINES)
+    vagrantfile = above(MACHINES)
     if vagrantfile is None:
         raise UsageError(
             f"--vagrant: there is no {MACHINES} here or above", hint="run it in a checkout of Overweave"
@@ -179,12 +156,3 @@ def _standard_input() -> bytes:
 def _any_known(hosts: Sequence[str], known: Fleet) -> bool:
     names = {hosts_option.parse_host(host).name for host in hosts_option.expand(hosts)}
     return any(host.name in names or host.access.address in names for host in known.hosts)
-
-
-def _lab_inventory() -> Path | None:
-    return _above(LAB)
-
-
-def _above(file: Path) -> Path | None:
-    here = Path.cwd()
-    return next((path for folder in (here, *here.parents) if (path := folder / file).is_file()), None)

@@ -27,10 +27,9 @@ from overweave.remote.steps import LeaveNetwork, Plan, RestartEngine
 from . import fleet
 from . import session as run
 from .executor import FleetContext, cluster_task
-from .options import LOCKED_HOSTS, OptionGroup
+from .inventory_file import file_of
+from .options import GONE, LOCKED_HOSTS, OptionGroup
 from .overlay import end_with
-
-GONE = {"address": "the address that its engine advertised, if the other hosts don't know its name"}
 
 
 @cluster_task(
@@ -167,7 +166,7 @@ def remove_host(
             if dead
             else remove.leave(session, wanted_host.name, before, disconnect=disconnect)
         )
-        file = fleet.file_of(c.host_names, hosts["inventory"], may_be_lab=not c.own_ssh_config)
+        file = file_of(c.host_names, hosts["inventory"], may_be_lab=not c.own_ssh_config)
         done = (
             f"{wanted_host.name} is out of the overlay"
             if result.plan

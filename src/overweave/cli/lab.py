@@ -11,7 +11,7 @@ from pathlib import Path
 from invoke.exceptions import Exit
 from rich.table import Table
 
-from overweave.cli.report import text
+from overweave.cli.report import terminal
 from overweave.core.errors import UsageError
 from overweave.inventory.vagrant import add_box
 from overweave.lab import Lab, LabHost, faults
@@ -20,7 +20,7 @@ from overweave.lab.box_recipe import BOXES
 from overweave.lab.recipe import DEFAULT, RECIPES
 
 from .executor import FleetContext, cluster_task
-from .session import Progress
+from .progress import Progress
 
 NAME = {"name": "of the lab; several can stand side by side (default: lab)"}
 
@@ -83,8 +83,8 @@ def up(
     progress("", f"{len(lab.hosts)} hosts are up; their inventory is {path}")
     host_list = ",".join(host.name for host in lab.hosts[:3])
     if name != "lab":
-        text.console().print(f"to use this lab: export OVERWEAVE_INVENTORY={path}")
-    text.console().print(f"next: fab deploy-overlay -H {host_list}")
+        terminal.console().print(f"to use this lab: export OVERWEAVE_INVENTORY={path}")
+    terminal.console().print(f"next: fab deploy-overlay -H {host_list}")
 
 
 @cluster_task(name="list", only_looks=True)
@@ -96,7 +96,7 @@ def list_(c: FleetContext) -> None:
     """
     labs = Lab.all()
     if not labs:
-        text.console().print("no lab is running; `fab lab.up --hosts 3` starts one")
+        terminal.console().print("no lab is running; `fab lab.up --hosts 3` starts one")
         return
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     for column in ("lab", "host", "engine", "address", "power"):
@@ -105,7 +105,7 @@ def list_(c: FleetContext) -> None:
         for host in lab.hosts:
             address = f"{host.address} (its router)" if host.behind_nat else host.address
             table.add_row(lab.name, host.name, host.engine, address, "on" if host.running else "OFF")
-    text.console().print(table)
+    terminal.console().print(table)
 
 
 @cluster_task(name="run", help=CHOSEN | {"host": "of the lab"}, positional=["host"])
@@ -159,7 +159,7 @@ def box(c: FleetContext, suite: str, mirror: str = "") -> None:
     box_image, new = ensure(suite, lambda what: progress("", what), mirror)
     progress("", f"adding {box_image.name} {box_image.version} to the boxes of Vagrant")
     added = add_box(box_image.name, box_image.version, box_image.catalog)
-    console = text.console()
+    console = terminal.console()
     if not (new or added):
         console.print(f"nothing to do: {box_image.name} {box_image.version} is built and added")
     console.print(
@@ -253,8 +253,8 @@ def fault(
     do(power_off, "powered off", faults.power_off)
     if not done:
         raise UsageError("choose a fault", hint="`fab --help lab.fault` lists them")
-    text.console().print(f"{host}: {', '.join(done)}")
+    terminal.console().print(f"{host}: {', '.join(done)}")
     if undo := "--power-on" if power_off else "--clear" if drop or cut or slow or mtu else "":
-        text.console().print(
+        terminal.console().print(
             f"undo: fab lab.fault {host} {undo}{'' if lab.name == 'lab' else f' --name {lab.name}'}"
         )

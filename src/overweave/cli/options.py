@@ -7,8 +7,6 @@ from typing import Any
 
 from overweave.overlay.proof.choice import NAMES, PATIENCE
 
-from . import output_files
-
 NOT_PROVEN = 1
 """Exit code if the work was done and the proof is red."""
 
@@ -42,7 +40,14 @@ LOCKED_HOSTS = OptionGroup(**HOSTS, wait_lock=0.0)
 """The same for tasks that lock the hosts."""
 WANTED_NETWORK = OptionGroup(network=None, subnet=None, mtu=0, backend="", encrypt=False)
 """For `session.session`: settings that replace those of the inventory."""
-PROOF_FILES = OptionGroup(**dict.fromkeys(output_files.PROOF))
+PROOF = {
+    "json": "write the result as JSON to this file; - for stdout",
+    "junit": "write the proof as JUnit's XML to this file, for CI; - for stdout",
+    "prometheus": "write the proof as metrics to this file, for node_exporter's textfile collector; "
+    "- for stdout",
+    "html": "write the proof as a page to this file, for a browser; - for stdout",
+}
+PROOF_FILES = OptionGroup(**dict.fromkeys(PROOF))
 """For `output_files.wanted`."""
 
 INVENTORY = {
@@ -60,12 +65,13 @@ WANTED = {
     "encrypt": "connect the hosts by an encrypted tunnel, with the whole overlay inside (WireGuard)",
     "backend": "consul, etcd, swarm, or auto for what all hosts support (default: auto)",
 }
+GONE = {"address": "the address that its engine advertised, if the other hosts don't know its name"}
 BATCH = {"batch": "how many engines restart at once, as in 1 or 25%, with a health gate after each batch"}
 HELP = {
     **FLEET,
     **WANTED,
     **BATCH,
-    **output_files.PROOF,
+    **PROOF,
     "accept-new-host-keys": "write unknown ssh host keys to known_hosts instead of refusing them",
     "wait-lock": "seconds to wait for another run on these hosts (default: don't wait)",
     "dry-run": "print the plan and end",

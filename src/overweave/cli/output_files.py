@@ -23,14 +23,6 @@ from overweave.core.protocols import Progress
 from overweave.overlay.proof.matrix import Matrix
 
 STDOUT = "-"
-PROOF = {
-    "json": "write the result as JSON to this file; - for stdout",
-    "junit": "write the proof as JUnit's XML to this file, for CI; - for stdout",
-    "prometheus": "write the proof as metrics to this file, for node_exporter's textfile collector; "
-    "- for stdout",
-    "html": "write the proof as a page to this file, for a browser; - for stdout",
-}
-"""Help of the options."""
 
 
 @dataclass(frozen=True)

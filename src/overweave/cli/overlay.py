@@ -12,7 +12,6 @@ from overweave.cli.report import data, not_asked, text
 from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Batch, Fleet
 from overweave.core.not_asked import NotAsked, were_not_asked
-from overweave.hosts import destroy
 from overweave.overlay import deploy as pipeline
 from overweave.overlay import restarts
 from overweave.overlay import validate as overlay_validate
@@ -20,7 +19,6 @@ from overweave.overlay.doctor.silent import silent
 from overweave.overlay.proof.choice import PATIENCE, choose
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
-from overweave.overlay.swarm_mode import staying
 from overweave.remote.steps import Plan, RemoveNetwork
 
 from . import fleet as choice
@@ -302,6 +300,10 @@ def destroy_overlay(
 
     Example: fab destroy-overlay -H host1,host2 --yes
     """
+    # Here, and not above: a deployment would wait for these imports at its start.
+    from overweave.hosts import destroy
+    from overweave.overlay.swarm_mode import staying
+
     progress = run.Progress()
     with run.session(
         c, **hosts, progress=progress, task="destroy-overlay", only_looks=dry_run, network=network

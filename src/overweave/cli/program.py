@@ -9,7 +9,6 @@ import shlex
 import signal
 import sys
 from collections.abc import Iterator, Sequence
-from itertools import chain
 from pathlib import Path
 
 import fabric
@@ -23,7 +22,7 @@ from overweave.core.errors import OverweaveError, UsageError
 from overweave.core.printable import lines
 
 from . import called_as, completion, habits, help, typos
-from .collection import TASKS, collect
+from .collection import collect
 from .executor import FleetExecutor
 from .find_runbooks import Broken
 
@@ -137,7 +136,7 @@ class Program(Fab):  # type: ignore[misc]
                 # We don't know the options of a broken runbook, so any option would look wrong.
                 error = task.why
             else:
-                known = {*(tasks.task_names if tasks else ()), *chain.from_iterable(TASKS.values())}
+                known = tasks.task_names if tasks else ()
                 error = typos.explain(e, self.binary, known, self.initial_context.flag_names())
         except ValueError as e:
             error = typos.not_a_number(e, self.argv, self.binary)

@@ -9,43 +9,44 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from importlib import import_module
+from typing import TYPE_CHECKING
 
 from invoke.exceptions import Exit
 
-from overweave.cli.report import matrix as matrix_text
-from overweave.cli.report import text
 from overweave.core.errors import OverweaveError, UsageError
-from overweave.overlay import validate
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 
-from . import session as run
-from .backends import backends
-from .bench import bench_overlay
-from .doctor import doctor, repair
-from .engines import one_by_one, outcome, restart_engines, show, upgrade_engines
+from .collection import TASKS
 from .executor import FleetContext, cluster_task
-from .hosts import GONE, add_host, remove_host, replace_host
-from .migrate import leave_store, migrate
-from .networks import apply_networks, networks
-from .options import HELP
-from .overlay import change_network, deploy_overlay, destroy_overlay, end_with, preflight, validate_overlay
-from .replace_address import replace_address
-from .services import prove_services
-from .session import Progress, confirm, session
-from .status import audit, status, wait_for_engines
-from .store import store_backup, store_backups, store_rebuild, store_restore, store_status
-from .store_secrets import rotate_certificates, rotate_gossip_key
-from .store_servers import (
-    recover_quorum,
-    store_add_server,
-    store_recover_quorum,
-    store_remove_server,
-    store_replace_server,
-    store_upgrade,
-)
-from .swarm import recover_swarm, rotate_join_tokens, rotate_unlock_key, swarm_unlock_key, unlock_swarm
-from .trace import trace
-from .tunnel import leave_tunnel, rotate_tunnel_keys
+from .options import GONE, HELP
+
+if TYPE_CHECKING:
+    from .backends import backends
+    from .bench import bench_overlay
+    from .doctor import doctor, repair
+    from .engines import one_by_one, outcome, restart_engines, show, upgrade_engines
+    from .hosts import add_host, remove_host, replace_host
+    from .migrate import leave_store, migrate
+    from .networks import apply_networks, networks
+    from .overlay import change_network, deploy_overlay, destroy_overlay, preflight, validate_overlay
+    from .replace_address import replace_address
+    from .services import prove_services
+    from .session import Progress, confirm, session
+    from .status import audit, status, wait_for_engines
+    from .store import store_backup, store_backups, store_rebuild, store_restore, store_status
+    from .store_secrets import rotate_certificates, rotate_gossip_key
+    from .store_servers import (
+        recover_quorum,
+        store_add_server,
+        store_recover_quorum,
+        store_remove_server,
+        store_replace_server,
+        store_upgrade,
+    )
+    from .swarm import recover_swarm, rotate_join_tokens, rotate_unlock_key, swarm_unlock_key, unlock_swarm
+    from .trace import trace
+    from .tunnel import leave_tunnel, rotate_tunnel_keys
 
 __all__ = [
     "FROM_STEP",
@@ -110,6 +111,25 @@ __all__ = [
 ]
 
 FROM_STEP = {"from-step": HELP["from-step"]}
+_HELPERS = {
+    "engines": ("one_by_one", "outcome", "restart_engines", "show", "upgrade_engines"),
+    "migrate": ("leave_store",),
+    "overlay": ("change_network",),
+    "session": ("Progress", "confirm", "session"),
+    "status": ("wait_for_engines",),
+    "store_servers": ("recover_quorum",),
+    "swarm": ("recover_swarm",),
+}
+"""The modules of the names that are no tasks."""
+
+if not TYPE_CHECKING:  # mypy would accept any name
+
+    def __getattr__(name: str) -> object:
+        """Imports a task when a step uses it. Listing a runbook needs none, and running one only a few."""
+        for module, names in (*TASKS.items(), *_HELPERS.items()):
+            if name in __all__ and (name in names or name.replace("_", "-") in names):
+                return getattr(import_module(f".{module}", __package__), name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
 @dataclass(frozen=True)
@@ -128,6 +148,9 @@ def follow(steps: Sequence[Step], begin: str = "", *, dry_run: bool = False) -> 
 
     Raises what the step raises, and `UsageError` for a step that is none of these.
     """
+    from . import session as run
+    from .report import terminal
+
     names = [step.name for step in steps]
     if begin and begin not in names:
         raise UsageError(
@@ -139,7 +162,7 @@ def follow(steps: Sequence[Step], begin: str = "", *, dry_run: bool = False) -> 
             continue
         line = f"step {number} of {len(steps)}, {step.name}: {step.does}"
         if dry_run:
-            text.console().print(line, highlight=False)
+            terminal.console().print(line, highlight=False)
             continue
         progress("", line)
         try:
@@ -163,6 +186,13 @@ def prove(
     Raises `Exit` if it is red, and `Refused` if there is no overlay. A single host has no connections to
     test: that is reported, and the runbook continues.
     """
+    from overweave.overlay import validate
+
+    from . import session as run
+    from .overlay import end_with
+    from .report import matrix as matrix_text
+    from .report import terminal
+
     progress = run.Progress()
     with run.session(
         c, inventory, progress=progress, task=c.task_name, only_looks=True, without=without
@@ -171,5 +201,5 @@ def prove(
             progress(session.fleet.names[0], "this is the only host, so there are no connections to test")
             return
         matrix = validate.validate(session, choice)
-        text.console().print(matrix_text.matrix(matrix, text.width()))
+        terminal.console().print(matrix_text.matrix(matrix, terminal.width()))
         end_with(matrix, progress)

@@ -1,4 +1,4 @@
-"""What every cluster task does around its own work: connect to hosts, show progress, ask, write JSON."""
+"""What every cluster task does around its own work: connect to hosts, ask, write JSON."""
 
 from __future__ import annotations
 
@@ -7,31 +7,28 @@ import getpass
 import os
 import socket
 import sys
-import threading
-import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from secrets import token_hex
 from typing import TYPE_CHECKING, Any
 
 import fabric
 from invoke.exceptions import Exit
 from rich.console import Group, RenderableType
-from rich.text import Text
 
 from overweave import __version__
 from overweave.cli.report import not_asked, terminal
 from overweave.core.errors import ConnectionProblem, OverweaveError, UsageError
 from overweave.core.model import Fleet
 from overweave.core.not_asked import NotAsked, unanswered
-from overweave.core.printable import lines, one_line
-from overweave.core.protocols import STEP_DONE, Record
+from overweave.core.printable import lines
+from overweave.core.protocols import Record
 
 from . import called_as, output_files
 from .executor import FleetContext
-from .fleet import VAGRANT, fleet
-from .loudness import LOUDNESS, Loudness
+from .fleet import fleet
+from .inventory_file import VAGRANT
+from .progress import Progress as Progress
 from .run_log import story
-from .timeline import Timeline
 
 if TYPE_CHECKING:
     # Tasks that contact no host, and those that refuse to start, need not wait for these.
@@ -41,62 +38,6 @@ if TYPE_CHECKING:
 ANSWER_SECONDS = 4
 NOT_ASKED = ConnectionProblem.exit_code
 """Exit code of a check if some hosts don't answer, unless the others lead to a higher one."""
-LINE = 2000
-"""The most characters of a line of progress."""
-
-
-class Progress:
-    """Prints a line on stderr for each event, with the seconds since the start. --quiet and --verbose decide
-    how much it shows. ``also`` gets every event, shown or not."""
-
-    def __init__(self) -> None:
-        self._console = terminal.console(stderr=True)
-        self._started = time.monotonic()
-        self._lock = threading.Lock()
-        self._loudness = LOUDNESS.get()
-        self.also: Callable[[str, str], None] = lambda host, what: None
-        self._timeline: Timeline | None = None
-
-    def __call__(self, host: str, what: str) -> None:
-        self.also(host, what)
-        if self._timeline:
-            self._timeline.begin(host, what, self.seconds)
-        if self._loudness is not Loudness.QUIET:
-            self._show(host, what)
-
-    def sent(self, record: Record) -> None:
-        """Show what was sent to a host, if --verbose is given. The log of the run has all of it."""
-        if self._timeline:
-            self._timeline.answered(record.host, self.seconds, last=record.outcome == STEP_DONE)
-        if self._loudness is Loudness.VERBOSE:
-            self._show(record.host, f"{record.what} = {record.outcome}, {record.seconds:.3f} s")
-
-    @contextlib.contextmanager
-    def drawn(self, task: str, file: str | None) -> Iterator[None]:
-        """Write the timeline of the block to a file, however it ends; but none if it reached no host."""
-        self._timeline = Timeline() if file else None
-        try:
-            yield
-        finally:
-            if file and self._timeline and any(self._timeline.lanes):
-                # Here, and not above: every other command would wait for this import at its start.
-                from overweave.cli.report.timeline_svg import timeline
-
-                output_files.write("timeline", file, timeline(task, self._timeline.lanes))
-
-    def _show(self, host: str, what: str) -> None:
-        with self._lock:
-            self._console.print(
-                Text.assemble(
-                    (f"{self.seconds:5.1f} s  ", "dim"),
-                    (f"{host:<9} " if host else "", "bold"),
-                    one_line(what, LINE),
-                )
-            )
-
-    @property
-    def seconds(self) -> float:
-        return time.monotonic() - self._started
 
 
 @contextlib.contextmanager

@@ -11,11 +11,17 @@ import importlib
 import sys
 import warnings
 from collections.abc import Sequence
-from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec
 from importlib.util import spec_from_file_location, spec_from_loader
 from pathlib import Path
 from types import ModuleType
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from importlib.abc import Loader
+else:
+    # Python needs no base class, and `importlib.abc` brings a dozen modules into every command.
+    Loader = object
 
 PACKAGE = __name__.partition(".")[0]
 COMMAND_LINE = Path(__file__).parents[1] / "cli" / "__main__.py"
@@ -58,7 +64,7 @@ MOVED: dict[str, tuple[str, ...]] = {
 """The former modules, and the modules that have their names now; none for a former package."""
 
 
-class FormerPaths(MetaPathFinder, Loader):
+class FormerPaths(Loader):
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
@@ -66,6 +72,9 @@ class FormerPaths(MetaPathFinder, Loader):
         if former == "__main__":
             return spec_from_file_location(name, COMMAND_LINE)
         return spec_from_loader(name, self, is_package=not MOVED[former]) if former in MOVED else None
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        """Python makes an ordinary module."""
 
     def exec_module(self, module: ModuleType) -> None:
         places = [f"{PACKAGE}.{place}" for place in MOVED[module.__name__.removeprefix(f"{PACKAGE}.")]]

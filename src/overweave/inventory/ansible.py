@@ -19,7 +19,8 @@ from typing import Any
 from overweave.core.errors import InventoryError
 from overweave.core.printable import one_line
 
-from .fields import Plain, read_number
+from .fields import read_number
+from .plain import Plain
 from .ssh_settings import settings_of
 
 PROGRAM = "ansible-inventory"

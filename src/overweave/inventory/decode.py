@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 
 from overweave.core.errors import InventoryError
 
@@ -41,3 +42,16 @@ def _undecodable(data: bytes, encoding: str, at: int) -> InventoryError:
         f"line {line}, character {column}: byte 0x{byte.hex()} is {known}, and not UTF-8",
         hint="save the file as UTF-8, as `iconv -f WINDOWS-1252 -t UTF-8 FILE` prints it",
     )
+
+
+def bytes_of(path: Path) -> bytes:
+    try:
+        with path.open("rb") as file:
+            # One byte more than allowed shows that it is too large. The size of /dev/zero would not.
+            return file.read(SIZE_LIMIT + 1)
+    except FileNotFoundError:
+        raise InventoryError(
+            "", "no such inventory", hint="see inventory/example.yml, or give the hosts with -H"
+        ) from None
+    except OSError as e:
+        raise InventoryError("", f"can't be read: {e.strerror}") from e

@@ -10,7 +10,7 @@ from typing import Any
 from overweave.core.errors import InventoryError
 from overweave.core.printable import one_line
 
-from .fields import Plain, too_deep
+from .plain import Plain, too_deep
 
 NOT_JSON = re.compile(
     r'"(?:[^"\\\n]|\\.)*"'  # a string, which stays as it is

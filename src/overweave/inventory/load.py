@@ -16,7 +16,7 @@ from overweave.core.model import Fleet
 
 from . import ansible
 from .build import build_fleet
-from .decode import SIZE_LIMIT, decode_text
+from .decode import bytes_of, decode_text
 from .fields import read_host_name
 from .hosts_option import choose_hosts
 from .recognise import Reading, read_inventory
@@ -103,7 +103,7 @@ def _read_path(path: Path, complete: Callable[[Mapping[str, Any]], Mapping[str, 
         if path.is_dir():
             reading, text = read_inventory(ansible.list_inventory(path)), ""
         else:
-            text = decode_text(_bytes_of(path))
+            text = decode_text(bytes_of(path))
             reading = read_inventory(text, path)
         try:
             return _inventory(reading, path.parent, complete)
@@ -111,19 +111,6 @@ def _read_path(path: Path, complete: Callable[[Mapping[str, Any]], Mapping[str, 
             if e.where and reading.is_own and (line := line_of(text, e.where)):
                 raise InventoryError("", f"line {line}: {e.message}", hint=e.hint) from e
             raise
-
-
-def _bytes_of(path: Path) -> bytes:
-    try:
-        with path.open("rb") as file:
-            # One byte more than allowed shows that it is too large. The size of /dev/zero would not.
-            return file.read(SIZE_LIMIT + 1)
-    except FileNotFoundError:
-        raise InventoryError(
-            "", "no such inventory", hint="see inventory/example.yml, or give the hosts with -H"
-        ) from None
-    except OSError as e:
-        raise InventoryError("", f"can't be read: {e.strerror}") from e
 
 
 @contextmanager

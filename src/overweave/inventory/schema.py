@@ -15,7 +15,6 @@ from overweave.core.printable import one_line
 
 from .fields import (
     NAME,
-    PLAIN_HOST,
     Choice,
     Flag,
     HostName,
@@ -33,6 +32,7 @@ from .fields import (
 )
 from .hosts_option import split_target
 from .networks import INTERFACE, SECTIONS, GivenNetwork
+from .plain import PLAIN_HOST
 
 IMAGE = r"^[a-z0-9][a-zA-Z0-9_./:@-]{0,254}$"
 CALENDAR = r"[A-Za-z0-9*][A-Za-z0-9*.,:/~_ +-]{1,79}"

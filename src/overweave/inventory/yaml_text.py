@@ -15,7 +15,7 @@ from overweave.core.errors import InventoryError
 from overweave.core.printable import one_line
 
 from .characters import odd_characters
-from .fields import DEPTH_LIMIT, Plain, too_deep
+from .plain import DEPTH_LIMIT, Plain, too_deep
 
 SIZE_LIMIT = 8 << 20
 """The most characters. Ten thousand hosts with all keys have 3 million."""

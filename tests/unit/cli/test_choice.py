@@ -6,6 +6,7 @@ import pytest
 
 from overweave.cli import fleet as choice
 from overweave.cli import inventory as inventory_tasks
+from overweave.cli import inventory_file
 from overweave.core.errors import InventoryError, UsageError
 
 
@@ -64,7 +65,7 @@ def test_a_backend_that_there_is_not_is_refused(inventory, asked):
 
 def test_without_an_inventory_those_of_named_labs_are_told(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.delenv(choice.VARIABLE, raising=False)
+    monkeypatch.delenv(inventory_file.VARIABLE, raising=False)
     (tmp_path / "inventory").mkdir()
     for name in ("lab-b", "lab-a", "example"):
         (tmp_path / f"inventory/{name}.yml").write_text("hosts: {a: }\n")
@@ -81,7 +82,7 @@ def test_without_an_inventory_those_of_named_labs_are_told(tmp_path, monkeypatch
 
 
 def test_an_inventory_of_the_environment_that_is_gone_is_told_to_be_from_there(tmp_path, monkeypatch):
-    monkeypatch.setenv(choice.VARIABLE, str(tmp_path / "gone.yml"))
+    monkeypatch.setenv(inventory_file.VARIABLE, str(tmp_path / "gone.yml"))
     with pytest.raises(InventoryError) as caught:
         choice.fleet([])
     assert str(caught.value) == (
@@ -91,7 +92,7 @@ def test_an_inventory_of_the_environment_that_is_gone_is_told_to_be_from_there(t
 
 
 def test_the_inventory_that_init_wrote_is_found_where_no_hosts_are_named(tmp_path, monkeypatch):
-    monkeypatch.delenv(choice.VARIABLE, raising=False)
+    monkeypatch.delenv(inventory_file.VARIABLE, raising=False)
     written = tmp_path / inventory_tasks.FILE
     written.parent.mkdir()
     written.write_text("hosts: {web: , db: }\nnetwork: {name: shop}\n")
@@ -99,8 +100,8 @@ def test_the_inventory_that_init_wrote_is_found_where_no_hosts_are_named(tmp_pat
     monkeypatch.chdir(tmp_path / "below")
     assert choice.fleet([]).names == ("web", "db")
     assert choice.fleet([], may_be_lab=False).network.name == "shop"
-    assert choice.file_of([]) == written
+    assert inventory_file.file_of([]) == written
     assert choice.fleet(["web"]).network.name == "overweave", "-H alone is a fleet of its own"
-    assert choice.file_of(["web"]) is None
+    assert inventory_file.file_of(["web"]) is None
     (written.parent / "lab.yml").write_text("hosts: {host1: }\n")
     assert choice.fleet([]).names == ("host1",)

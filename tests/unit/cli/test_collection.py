@@ -9,8 +9,10 @@ from pathlib import Path
 
 import pytest
 from invoke.collection import Collection
+from invoke.context import Context
 
-from overweave.cli.collection import TASKS, collect
+from overweave.cli import catalogue, runbook
+from overweave.cli.collection import TASKS, catalogue_text, collect
 
 ROOT = Path(__file__).parents[3]
 
@@ -21,42 +23,104 @@ def test_each_task_is_listed_with_its_module(module):
     assert sorted(task.name for task in tasks) == sorted(TASKS[module])
 
 
+def test_the_catalogue_is_that_of_the_code():
+    is_fresh = catalogue.FILE.read_text() == catalogue_text()
+    assert is_fresh, "run `python -m overweave.cli.collection`"
+
+
+def test_listed_tasks_look_like_the_real_ones():
+    def described(tasks):
+        options = {c.name: [vars(a) for a in c.args.values()] for c in tasks.to_contexts()}
+        return options, tasks.serialized()
+
+    real = collect(ROOT)
+    listed = collect(ROOT, ["--help", *real.task_names])
+    assert all(isinstance(listed[name], catalogue.Listed) for name in real.task_names)
+    assert described(listed) == described(real)
+
+
+def test_a_listed_task_that_is_called_runs_the_real_one(capsys):
+    collect(ROOT, [])["inventory-schema"](Context())
+    assert '"hosts"' in capsys.readouterr().out
+
+
+def test_an_edited_runbook_is_not_taken_from_the_catalogue(tmp_path):
+    ours, edited = ROOT / "playbooks/add_host.py", tmp_path / "add_host.py"
+    edited.write_text(ours.read_text().replace("Prove", "Check"))
+    assert catalogue.key_of(ours) in catalogue.read()
+    assert catalogue.key_of(edited) not in catalogue.read()
+
+
+def test_runbooks_get_every_name_that_is_promised_and_no_other():
+    assert [name for name in runbook.__all__ if not hasattr(runbook, name)] == []
+    assert not hasattr(runbook, "consul_ui")
+
+
 @pytest.mark.parametrize(
     ("typed", "names"),
     [
         ("status -H web1", {"status", "audit", "consul-ui"}),
-        ("help migrate", {"migrate"}),
         ("backends trace", {"backends", "trace"}),
+        ("runbook.engine-upgrade -- status --help", {"runbook.engine-upgrade"}),
+        ("help migrate", set()),
+        ("migrate -h", set()),
     ],
 )
-def test_a_command_line_that_names_tasks_gets_those_of_their_modules(typed, names):
-    assert set(collect(ROOT, typed.split()).task_names) == names
-
-
-def test_runbooks_and_the_lab_are_parts_too():
-    names = collect(ROOT, ["lab.up"]).task_names
-    assert names
-    assert all(name.startswith("lab.") for name in names)
-    assert "runbook.engine-upgrade" in collect(ROOT, ["runbook.engine-upgrade", "x"]).task_names
+def test_a_command_line_loads_the_modules_of_the_tasks_that_it_runs(typed, names):
+    tasks = collect(ROOT, typed.split())
+    assert {name for name in tasks.task_names if not isinstance(tasks[name], catalogue.Listed)} == names
 
 
 @pytest.mark.parametrize(
     "typed", ["", "--list", "--list status", "--complete -- fab status", "statsu", "lab"]
 )
 def test_any_other_command_line_gets_all_tasks(typed):
-    assert {"status", "migrate", "lab.up", "runbook.engine-upgrade"} <= set(
-        collect(ROOT, typed.split()).task_names
-    )
+    assert collect(ROOT, typed.split()).task_names == collect(ROOT).task_names
 
 
-def test_a_task_that_contacts_no_host_imports_nothing_for_it():
+def loaded(typed, folder=ROOT):
+    """What a command printed, and the modules that it has at its end."""
     code = (
-        "import sys; from overweave.cli.program import main\n"
-        "sys.argv = ['overweave', 'show-inventory', '-H', 'web1']\n"
-        "try: main()\n"
+        "import runpy, sys; del sys.argv[0]\n"
+        "try: runpy.run_path(sys.argv[0], run_name='__main__')\n"
         "finally: print(*sys.modules)"
     )
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    shown, modules = done.stdout.rsplit("\n", 2)[:2]
-    assert "web1" in shown
-    assert not {"docker", "consul", "overweave.remote", "overweave.lab"} & set(modules.split())
+    program, *words = typed.split()
+    command = [sys.executable, "-c", code, Path(sys.executable).with_name(program), *words]
+    done = subprocess.run(command, capture_output=True, text=True, cwd=folder)
+    *shown, modules = done.stdout.splitlines()
+    return "\n".join(shown) + done.stderr, set(modules.split())
+
+
+FOR_HOSTS = {"docker", "consul", "requests", "jinja2", "overweave.remote"}
+FOR_WORK = FOR_HOSTS | {"pydantic", "rich", "overweave.core.model", "overweave.lab"}
+OTHER_SUBJECTS = {f"overweave.{name}" for name in ("lab", "hosts", "networks", "store", "swarm")}
+
+
+@pytest.mark.parametrize(
+    ("typed", "says", "needless"),
+    [
+        ("overweave --version", "overweave 0.", FOR_WORK),
+        ("fab --list", "runbook.add-host", FOR_WORK),
+        ("overweave deploy-overlay --help", "--replace-network", FOR_WORK),
+        ("fab --complete -- fab lab.up --", "--engine", FOR_WORK),
+        ("fab --complete -- fab --inventory inventory/example.yml -H", "web1", FOR_WORK),
+        ("overweave show-inventory -H web1", "web1", FOR_HOSTS | OTHER_SUBJECTS),
+        ("fab lab.up --no-such", "has no option", FOR_HOSTS | {"pydantic"}),
+        ("fab deploy-overlay --batch none", "neither a number", OTHER_SUBJECTS),
+    ],
+)
+def test_a_command_imports_nothing_that_it_does_not_need(typed, says, needless):
+    shown, modules = loaded(typed)
+    assert says in shown
+    assert needless & modules == set()
+
+
+def test_a_users_runbook_is_listed_without_the_tasks_that_it_calls(tmp_path):
+    (tmp_path / "playbooks").mkdir()
+    source = (ROOT / "playbooks/replace_dead_host.py").read_text()
+    (tmp_path / "playbooks/mine.py").write_text(source.replace("replace-dead-host", "mine"))
+    shown, modules = loaded("overweave --list", tmp_path)
+    assert "runbook.mine" in shown
+    assert "CAN'T" not in shown
+    assert FOR_WORK & modules == set()

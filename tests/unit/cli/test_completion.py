@@ -41,6 +41,15 @@ def test_what_the_last_word_may_become(fleet, typed, becomes):
     assert completion.hosts([*words[:1], "--inventory", fleet, *words[1:]] if words else []) == becomes
 
 
+@pytest.mark.parametrize(
+    "text",
+    ["hosts: [web1, web2]", "hosts: [me@web1, web2]", "web1\nweb2", '{"all": {"hosts": ["web1", "web2"]}}'],
+)
+def test_hosts_complete_from_every_form_of_inventory(tmp_path, text):
+    (file := tmp_path / "hosts").write_text(text)
+    assert completion.hosts(["fab", "--inventory", str(file), "-H"]) == ["web1", "web2"]
+
+
 def test_without_an_inventory_nothing_completes_and_nothing_fails(tmp_path):
     assert completion.hosts(["fab", "--inventory", str(tmp_path / "none.yml"), "-H"]) == []
 

@@ -10,7 +10,7 @@ import threading
 import pytest
 from tests.unit.cli.report.fleets import fleet, two_faults
 
-from overweave.cli import output_files
+from overweave.cli import options, output_files
 from overweave.core.errors import UsageError
 
 NOTE = "nothing to do"
@@ -23,7 +23,7 @@ def refused(**files):
 
 
 def test_all_files_are_written_and_each_is_of_its_kind(tmp_path, capsys):
-    files = {name: str(tmp_path / f"proof.{name}") for name in output_files.PROOF}
+    files = {name: str(tmp_path / f"proof.{name}") for name in options.PROOF}
     output_files.wanted(**files).show(two_faults(25), changed=True)
     begins = {"json": "{", "junit": "<?xml ", "prometheus": "# HELP overweave_", "html": "<!DOCTYPE html>"}
     for name, begin in begins.items():
@@ -33,7 +33,7 @@ def test_all_files_are_written_and_each_is_of_its_kind(tmp_path, capsys):
     assert "550 of 600 directed pairs green on overweave" in capsys.readouterr().out
 
 
-@pytest.mark.parametrize("name", output_files.PROOF)
+@pytest.mark.parametrize("name", options.PROOF)
 def test_one_may_be_standard_output_and_nothing_else_is_there(name, tmp_path, capsys):
     result = output_files.wanted(**{name: "-"})
     assert result.on_stdout
@@ -54,7 +54,7 @@ def test_no_two_reports_are_one_file(tmp_path):
     )
 
 
-@pytest.mark.parametrize("name", output_files.PROOF)
+@pytest.mark.parametrize("name", options.PROOF)
 def test_what_can_not_be_written_is_said_before(name, tmp_path):
     (tmp_path / "file").write_text("old")
     for where, why in (

@@ -9,6 +9,7 @@ import fabric
 import pytest
 
 from overweave.cli import fleet as choice
+from overweave.cli import inventory_file
 from overweave.cli.collection import collect
 from overweave.cli.executor import FleetContext, cluster_task
 from overweave.core.errors import InventoryError, UsageError
@@ -77,8 +78,8 @@ def test_an_inventory_says_what_else_is_wanted_and_not_how_hosts_are_reached(che
     ]
     assert fleet.host("host2").access.address == "127.0.0.1"
     assert fleet.images.archives["busybox:1"].path == checkout / "busybox.tar"
-    assert choice.file_of((), file) == checkout / "wanted.yml"
-    assert choice.file_of((), "vagrant:") is None
+    assert inventory_file.file_of((), file) == checkout / "wanted.yml"
+    assert inventory_file.file_of((), "vagrant:") is None
 
 
 def test_an_inventory_of_other_hosts_is_refused(checkout):

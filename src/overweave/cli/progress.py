@@ -1,0 +1,75 @@
+"""Shows what a task does while it works."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from collections.abc import Callable, Iterator
+
+from rich.text import Text
+
+from overweave.cli.report import terminal
+from overweave.core.printable import one_line
+from overweave.core.protocols import STEP_DONE, Record
+
+from . import output_files
+from .loudness import LOUDNESS, Loudness
+from .timeline import Timeline
+
+LINE = 2000
+"""The most characters of a line of progress."""
+
+
+class Progress:
+    """Prints a line on stderr for each event, with the seconds since the start. --quiet and --verbose decide
+    how much it shows. ``also`` gets every event, shown or not."""
+
+    def __init__(self) -> None:
+        self._console = terminal.console(stderr=True)
+        self._started = time.monotonic()
+        self._lock = threading.Lock()
+        self._loudness = LOUDNESS.get()
+        self.also: Callable[[str, str], None] = lambda host, what: None
+        self._timeline: Timeline | None = None
+
+    def __call__(self, host: str, what: str) -> None:
+        self.also(host, what)
+        if self._timeline:
+            self._timeline.begin(host, what, self.seconds)
+        if self._loudness is not Loudness.QUIET:
+            self._show(host, what)
+
+    def sent(self, record: Record) -> None:
+        """Show what was sent to a host, if --verbose is given. The log of the run has all of it."""
+        if self._timeline:
+            self._timeline.answered(record.host, self.seconds, last=record.outcome == STEP_DONE)
+        if self._loudness is Loudness.VERBOSE:
+            self._show(record.host, f"{record.what} = {record.outcome}, {record.seconds:.3f} s")
+
+    @contextlib.contextmanager
+    def drawn(self, task: str, file: str | None) -> Iterator[None]:
+        """Write the timeline of the block to a file, however it ends; but none if it reached no host."""
+        self._timeline = Timeline() if file else None
+        try:
+            yield
+        finally:
+            if file and self._timeline and any(self._timeline.lanes):
+                # Here, and not above: every other command would wait for this import at its start.
+                from overweave.cli.report.timeline_svg import timeline
+
+                output_files.write("timeline", file, timeline(task, self._timeline.lanes))
+
+    def _show(self, host: str, what: str) -> None:
+        with self._lock:
+            self._console.print(
+                Text.assemble(
+                    (f"{self.seconds:5.1f} s  ", "dim"),
+                    (f"{host:<9} " if host else "", "bold"),
+                    one_line(what, LINE),
+                )
+            )
+
+    @property
+    def seconds(self) -> float:
+        return time.monotonic() - self._started
