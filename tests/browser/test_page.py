@@ -11,6 +11,7 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.ui import Select, WebDriverWait
 from tests.browser.chromium import chromium, console, requests
+from tests.golden.large_fleet import LargeFleet
 from tests.unit.cli.report.fleets import (
     AT,
     HOSTILE,
@@ -283,6 +284,15 @@ def test_fifty_hosts_are_drawn_at_once(page):
     assert "tcp on 1950 pairs, mtu on 1950 pairs" in shown.text("#more")
     shown.cell("host1", "host30").click()
     assert shown.text("#details table").split().count("tcp") == 0
+
+
+def test_a_large_fleet_has_its_worst_hosts_in_the_grid_and_figures_of_all(page):
+    shown = page(LargeFleet(101, "swarm").proof())
+    assert shown.text("#headline") == "9899 of 10100 directed pairs green on overweave"
+    assert shown.text("#part").startswith("40 of 101 hosts, the worst first.")
+    assert shown.text("#grid tbody th") == "host101"
+    assert shown.kinds()["overlay alone fails"] == 1
+    assert shown.text(".cause button") == "show 78 of its 200 pairs"
 
 
 @pytest.mark.parametrize("word", HOSTILE)

@@ -7,6 +7,7 @@ import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from ipaddress import IPv4Network
 from pathlib import Path
 
@@ -268,14 +269,14 @@ class Fleet:
     def in_swarm(self) -> bool:
         return self.backend == SWARM
 
-    @property
+    @cached_property
     def managers(self) -> tuple[str, ...]:
         """The hosts whose engines are to be managers of the swarm; none without a swarm."""
         if not self.in_swarm:
             return ()
         return tuple(host.name for host in self.hosts if host.manager) or self.names[:1]
 
-    @property
+    @cached_property
     def store_hosts(self) -> tuple[Host, ...]:
         """The hosts that have a server of the store: those marked in the inventory, otherwise the first host.
         For an external store: a host that uses it. In a swarm: the managers."""
@@ -288,7 +289,7 @@ class Fleet:
         """One of the hosts that have a server of the store."""
         return self.store_hosts[0]
 
-    @property
+    @cached_property
     def servers(self) -> tuple[str, ...]:
         """The names of the hosts that have a server of the store."""
         return () if self.store.external or self.in_swarm else tuple(host.name for host in self.store_hosts)
@@ -310,12 +311,16 @@ class Fleet:
             or (self.store.tls and not self.store.external)
         )
 
-    @property
+    @cached_property
     def names(self) -> tuple[str, ...]:
         return tuple(host.name for host in self.hosts)
 
     def host(self, name: str) -> Host:
-        return next(host for host in self.hosts if host.name == name)
+        return self._by_name[name]
+
+    @cached_property
+    def _by_name(self) -> Mapping[str, Host]:
+        return {host.name: host for host in reversed(self.hosts)}
 
 
 @dataclass(frozen=True)

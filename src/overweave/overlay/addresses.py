@@ -237,6 +237,6 @@ def vxlan_port(facts: FleetFacts) -> int:
     if not facts.fleet.in_swarm:
         return VXLAN_PORT
     engines = (host.engine for host in facts.hosts.values())
-    members = [engine.member for engine in engines if isinstance(engine, Engine)]
+    members = (engine.member for engine in engines if isinstance(engine, Engine))
     port = next((member.port or VXLAN_PORT for member in members if member.cluster or member.port), 0)
     return port or facts.fleet.swarm.port

@@ -46,9 +46,10 @@ class State:
     @property
     def healthy(self) -> bool:
         """Every engine runs, is registered and sees all others, and so does every tunnel."""
-        return all(
-            host.tunnel_whole and host.registered and host.sees == len(self.hosts) - 1 for host in self.hosts
-        )
+        return all(map(self.is_well, self.hosts))
+
+    def is_well(self, host: HostState) -> bool:
+        return host.tunnel_whole and host.registered and host.sees == len(self.hosts) - 1
 
 
 def summarize(facts: FleetFacts) -> State:
@@ -58,6 +59,7 @@ def summarize(facts: FleetFacts) -> State:
     unseen_by = unseen(facts.views)
     nodes = facts.store.nodes if facts.store else frozenset()
     past = set(unrouted(facts))
+    ready = _count_ready(facts)
     hosts = []
     networks: dict[str, list[str]] = {}
     for name in fleet.names:
@@ -71,7 +73,7 @@ def summarize(facts: FleetFacts) -> State:
                 _describe_engine(engine),
                 own_address.address if own_address else "",
                 node.ready if node else own_address is not None and own_address.node in nodes,
-                _count_ready(facts) - 1 if node and node.ready else in_view,
+                ready - 1 if node and node.ready else in_view,
                 _describe_role(engine, node) if fleet.in_swarm else _describe_store_part(facts.hosts[name]),
                 *(_describe_tunnel(facts.hosts[name], past=name in past) if fleet.tunnel else ("", True)),
             )

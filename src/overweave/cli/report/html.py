@@ -17,12 +17,15 @@ from typing import Any
 from overweave import __version__
 from overweave.core.printable import one_line
 from overweave.core.render import render, script
-from overweave.overlay.proof.matrix import UNDERLAY, Cause, Matrix, Pair, Verdict
+from overweave.overlay.proof.matrix import UNDERLAY, Cause, Cell, Matrix, Pair, Verdict
 
-from .numbers import finite
+from .numbers import finite, loss, trip
+from .trouble import Trouble
 
 PARTS = ("pairs", "grid", "details", "page")
 """The parts of the page's script, in order."""
+WHOLE, WORST = 100, 40
+"""The grid has all hosts of a fleet up to the first number, and of a larger one only the worst."""
 
 
 def html(result: Matrix, at: datetime) -> str:
@@ -50,7 +53,11 @@ def _embedded(page_data: Mapping[str, Any]) -> str:
 
 def _page_data(result: Matrix, at: datetime) -> dict[str, Any]:
     """The data of the page. Pairs refer to hosts by number, because there are thousands of pairs."""
-    numbers = {host: number for number, host in enumerate(result.hosts)}
+    trouble = Trouble(result)
+    ranked = list(dict.fromkeys((*trouble.worst, *result.hosts)))
+    is_whole = len(result.hosts) <= WHOLE
+    hosts = result.hosts if is_whole else ranked[:WORST]
+    numbers = {host: number for number, host in enumerate(hosts)}
     measured = {check for pair in result.pairs for check in pair.underlay}
     return {
         "version": __version__,
@@ -60,7 +67,9 @@ def _page_data(result: Matrix, at: datetime) -> dict[str, Any]:
         "green": result.green,
         "seconds": finite(result.seconds) or 0,
         "median": finite(result.median),
-        "hosts": [one_line(host) for host in result.hosts],
+        "hosts": [one_line(host) for host in hosts],
+        "fleet": _totals(result, trouble),
+        "ranking": [] if is_whole else [[one_line(h), trouble.red[h], trouble.slow[h]] for h in ranked],
         "checks": {
             "overlay": list(result.checks),
             "underlay": [check for check in UNDERLAY if check in measured],
@@ -87,6 +96,18 @@ def _page_data(result: Matrix, at: datetime) -> dict[str, Any]:
             [one_line(host), sent.clear, sent.encrypted, one_line(sent.wrong)]
             for host, sent in result.traffic.items()
         ],
+    }
+
+
+def _totals(result: Matrix, trouble: Trouble) -> dict[str, Any]:
+    """Figures of all pairs, also of those that the grid lacks."""
+    worst = max((p for p in result.pairs if trip(p) is not None), key=lambda p: trip(p) or 0, default=None)
+    losses = [share for pair in result.pairs if (share := loss(pair)) is not None]
+    return {
+        "hosts": len(result.hosts),
+        "cells": {cell.value: trouble.kinds[cell] for cell in Cell if trouble.kinds[cell]},
+        "worst": worst and [trip(worst), one_line(worst.source), one_line(worst.target)],
+        "lossy": sum(share > 0 for share in losses) if losses else None,
     }
 
 
@@ -120,5 +141,6 @@ def _cause_data(cause: Cause, numbers: Mapping[str, int]) -> dict[str, Any]:
         "seen": one_line(cause.seen),
         "fix": one_line(cause.fix),
         "issues": [one_line(issue, 100) for issue in cause.issues],
+        "count": len(cause.pairs),
         "pairs": [[numbers[a], numbers[b]] for a, b in cause.pairs if a in numbers and b in numbers],
     }

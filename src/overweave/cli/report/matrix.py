@@ -19,7 +19,10 @@ from overweave.core.printable import one_line
 from overweave.overlay.proof.matrix import RING, RING_ABOVE, Cause, Cell, Matrix, Pair, Verdict, shown_detail
 
 from .hanging import hung
-from .numbers import cells, loss, milliseconds, percent, trip
+from .numbers import loss, milliseconds, percent, trip
+from .summed_up import more as more_line
+from .summed_up import named, split
+from .trouble import Trouble
 
 WIDTH = 80
 """The width if there is no terminal."""
@@ -47,11 +50,12 @@ MARKS: Mapping[Cell, tuple[str, str, str]] = {
 def matrix(result: Matrix, width: int = WIDTH, not_asked: Sequence[str] = ()) -> RenderableType:
     """Source hosts down, target hosts across, then everything that the grid can't show. ``not_asked`` are
     hosts that the proof continued without."""
+    trouble = Trouble(result)
     return hung(
         [
-            *(() if result.alone else _written_out(result, width) or _marks(result, width)),
+            *(() if result.alone else _written_out(result, width) or _marks(result, trouble, width)),
             _headline(result, not_asked),
-            *_kinds(result),
+            *_kinds(trouble.kinds),
             *_round_trips(result),
             *_red(result),
             *_passes_in_spite(result),
@@ -108,12 +112,13 @@ def _measured(cell: Cell, pair: Pair) -> str:
     return one_line(pair.checks["icmp"].detail, 12) if "icmp" in pair.checks else ""
 
 
-def _marks(result: Matrix, width: int) -> Iterator[RenderableType]:
+def _marks(result: Matrix, trouble: Trouble, width: int) -> Iterator[RenderableType]:
     """The grid with one character per cell. Its columns have the numbers of its rows."""
     numbers = {host: number for number, host in enumerate(result.hosts, 1)}
     digits = len(str(len(numbers)))
     label = digits + 1 + max([len(CORNER) - digits, *(cell_len(one_line(h, NAME)) for h in numbers)]) + 1
-    hosts = _most_trouble(result, max(1, (width - label) // 2))
+    room = max(1, (width - label) // 2)
+    hosts = result.hosts if len(result.hosts) <= room else trouble.worst[:room]
     if not hosts:
         yield Text(f"all cells of {len(numbers)} hosts are ok: too many for a grid")
         return
@@ -137,20 +142,8 @@ def _marks(result: Matrix, width: int) -> Iterator[RenderableType]:
     yield Text("   ".join(f"{MARKS[cell][0]} {cell}" for cell in Cell if cell in met), style="dim")
     if len(hosts) < len(numbers):
         yield Text(
-            f"the {len(hosts)} of {len(numbers)} hosts with the most trouble; all are in --json and --html"
+            f"the {len(hosts)} of {len(numbers)} hosts with the most trouble, worst first; all are in --json"
         )
-
-
-def _most_trouble(result: Matrix, room: int) -> Sequence[str]:
-    """All hosts if they fit, or else those with the most cells that are not ok."""
-    if len(result.hosts) <= room:
-        return result.hosts
-    trouble: Counter[str] = Counter()
-    for source, target, cell in cells(result):
-        if cell is not Cell.OK:
-            trouble.update((source, target))
-    worst = {host for host, _ in trouble.most_common(room)}
-    return [host for host in result.hosts if host in worst]
 
 
 def _headline(result: Matrix, not_asked: Sequence[str]) -> Text:
@@ -171,8 +164,7 @@ def _headline(result: Matrix, not_asked: Sequence[str]) -> Text:
     )
 
 
-def _kinds(result: Matrix) -> Iterator[Text]:
-    count = Counter(cell for _, _, cell in cells(result))
+def _kinds(count: Counter[Cell]) -> Iterator[Text]:
     if set(count) - {Cell.OK}:
         yield Text("cells: " + ", ".join(f"{count[cell]} {cell}" for cell in Cell if count[cell]))
 
@@ -211,7 +203,7 @@ def _red(result: Matrix) -> Iterator[Text]:
             yield Text(f"      the same: {', '.join(map(_pair_name, others[:NAMED]))}{more}")
     left = sum(len(pairs) for pairs in list(alike.values())[SHOWN:])
     if left:
-        yield Text(f"  … and {left} more; all are in --json and --html")
+        yield Text(f"  … and {left} more; all are in --json")
 
 
 def _under(pair: Pair) -> str:
@@ -249,7 +241,7 @@ def _cause_lines(causes: Sequence[Cause]) -> Iterator[Text]:
         yield Text.assemble(("cause: ", "bold"), f"{one_line(', '.join(where))}: {one_line(what)}{known}")
         yield Text.assemble(("  fix: ", "bold"), one_line(fix))
     if len(alike) > SHOWN:
-        yield Text(f"… and {len(alike) - SHOWN} more causes; all are in --json and --html")
+        yield Text(f"… and {len(alike) - SHOWN} more causes; all are in --json")
 
 
 def _left_out(result: Matrix) -> Iterator[Text]:
@@ -266,7 +258,7 @@ def _without_perl(result: Matrix) -> Iterator[Text]:
     if result.impossible:
         yield Text(
             f"not checked: {', '.join(map(one_line, result.impossible))}, and the underlay of these hosts: "
-            f"there is no Perl on {', '.join(map(one_line, result.without_perl))}",
+            f"there is no Perl on {named([*map(one_line, result.without_perl)])}",
             style="yellow",
         )
 
@@ -279,7 +271,7 @@ def _isolation_lines(result: Matrix) -> Iterator[Text]:
             f"{one_line(tried.source)} reaches {one_line(tried.target)}: {one_line(tried.reached)}",
         )
     if len(broken) > SHOWN:
-        yield Text(f"… and {len(broken) - SHOWN} more; all are in --json and --html")
+        yield Text(f"… and {len(broken) - SHOWN} more; all are in --json")
     if result.isolation and not broken:
         count = len(result.isolation)
         yield Text(f"isolation: {count} {'try' if count == 1 else 'tries'}, and nothing was reached")
@@ -288,9 +280,10 @@ def _isolation_lines(result: Matrix) -> Iterator[Text]:
 def _clear_lines(result: Matrix) -> Iterator[Text]:
     if not result.traffic:
         return
-    for host, sent in result.traffic.items():
-        if sent.wrong:
-            yield Text.assemble(("NOT ENCRYPTED ", BAD), f"{one_line(host, 100)}: {one_line(sent.wrong)}")
+    shown, left = split([(host, sent) for host, sent in result.traffic.items() if sent.wrong])
+    for host, sent in shown:
+        yield Text.assemble(("NOT ENCRYPTED ", BAD), f"{one_line(host, 100)}: {one_line(sent.wrong)}")
+    yield from more_line(len(left), "hosts")
     yield Text(
         f"clear: {_count(result.clear, 'packet')}, {result.encrypted} encrypted ({result.encryption})",
         style=BAD if result.clear or not result.encrypted else "",

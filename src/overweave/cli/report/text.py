@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import difflib
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
@@ -24,10 +25,12 @@ from overweave.remote.facts.audit_log import AuditLog, Entry
 from overweave.remote.steps import Plan, Step, WriteFile
 
 from .hanging import Hanging, hung
-from .nodeset import nodeset
+from .summed_up import folded, listed, more, named, shortened, split, worst_first
 from .terminal import console as console
 from .terminal import width as width
 
+MOST_SECTIONS = 10
+"""The most hosts whose different steps are shown."""
 ADDRESS = re.compile(r"\d{1,3}(?:\.\d{1,3}){3}")
 
 
@@ -44,9 +47,9 @@ def _summary(result: Plan) -> Iterator[Text]:
         f"{name} on {step.host}" for step in result.steps for name in step.restarts if name != "engine"
     ]
     yield Text(f"plan, in this order: {', '.join(stage.title for stage in result.stages)}", style="bold")
-    yield Text(f"engines that restart: {', '.join(engines) or 'none'}", style="yellow" if engines else "")
+    yield Text(f"engines that restart: {named(engines) or 'none'}", style="yellow" if engines else "")
     yield Text(
-        f"running containers that restart or stop: {', '.join(stopped) or 'none'}",
+        f"running containers that restart or stop: {listed(stopped) or 'none'}",
         style="yellow" if stopped else "",
     )
     yield from (Text(sentence, style="bold") for sentence in told_of_deleted(result))
@@ -57,30 +60,42 @@ def _summary(result: Plan) -> Iterator[Text]:
 def _steps_by_host(result: Plan, order: Sequence[str]) -> Iterator[Text]:
     """Hosts whose steps differ only in names and addresses are shown once: nobody reads the same page 25
     times."""
+    by_host: dict[str, list[Step]] = {}
+    for step in result.steps:
+        by_host.setdefault(step.host, []).append(step)
     alike: dict[str, list[str]] = {}
     for host in order:
-        if section := "\n".join(
-            f"{step}{step.why}{_difference(step)}" for step in result.steps if step.host == host
-        ):
+        if section := "\n".join(f"{step}{step.why}{_difference(step)}" for step in by_host.get(host, ())):
             alike.setdefault(ADDRESS.sub("", section.replace(host, "")), []).append(host)
-    for host, *others in alike.values():
+    groups = list(alike.values())
+    if split(groups, MOST_SECTIONS)[1]:
+        groups.sort(key=lambda hosts: _harm(by_host[hosts[0]]), reverse=True)
+    shown, left = split(groups, MOST_SECTIONS)
+    for host, *others in shown:
         yield Text(host, style="bold")
-        yield from _steps_of(result, host)
+        yield from _step_lines(by_host[host])
         if others:
             same = "\n  the same, with their own names and addresses"
-            yield Text.assemble((", ".join(others), "bold"), same)
-    if any(not step.host for step in result.steps):
+            yield Text.assemble((named(others), "bold"), same)
+    hidden = [host for hosts in left for host in hosts]
+    steps = [step for host in hidden for step in by_host[host]]
+    removing = sum(step.destructive for step in steps)
+    yield from more(len(steps), f"steps, {removing} of them destructive, on {named(hidden)}")
+    if "" in by_host:
         yield Text("all hosts", style="bold")
-        yield from _steps_of(result, "")
+        yield from _step_lines(by_host[""])
 
 
-def _steps_of(result: Plan, host: str) -> Iterator[Text]:
-    for step in result.steps:
-        if step.host == host:
-            yield Text(f"  {step}", style="yellow" if step.restarts or step.destructive else "")
-            yield Text(f"      because {step.why}", style="dim")
-            if LOUDNESS.get() is Loudness.VERBOSE and (difference := _difference(step)):
-                yield Text(difference, style="dim")
+def _harm(steps: Sequence[Step]) -> tuple[int, int, int]:
+    return sum(step.destructive for step in steps), sum(len(step.restarts) for step in steps), len(steps)
+
+
+def _step_lines(steps: Sequence[Step]) -> Iterator[Text]:
+    for step in steps:
+        yield Text(f"  {step}", style="yellow" if step.restarts or step.destructive else "")
+        yield Text(f"      because {step.why}", style="dim")
+        if LOUDNESS.get() is Loudness.VERBOSE and (difference := _difference(step)):
+            yield Text(difference, style="dim")
 
 
 def _difference(step: Step) -> str:
@@ -93,8 +108,6 @@ def _difference(step: Step) -> str:
     return "\n".join(f"      {line}" for line in lines)
 
 
-MOST_FINDINGS = 30
-"""The most findings that are shown. Two islands of a large fleet lack hundreds of rows."""
 STYLES = {Severity.ERROR: "bold red", Severity.WARNING: "yellow", Severity.NOTE: "dim"}
 
 
@@ -114,16 +127,24 @@ def preflight(result: Preflight) -> RenderableType:
 
 def findings(all_findings: Iterable[Finding]) -> list[RenderableType]:
     """Each finding with its reason and its remedy. One that several hosts share is shown once."""
-    return _each_with_remedy(_alike(all_findings))
+    shown, left = split(_alike(all_findings))
+    kinds = Counter(f"{finding.check} ({finding.severity})" for group in left for finding in group)
+    rest = [
+        Text(f"… and {kinds.total()} more; all are in --json"),
+        Hanging(Text("  " + ", ".join(f"{count} of {kind}" for kind, count in kinds.items())), 2),
+    ]
+    return [*_each_with_remedy(shown), *(rest if left else ())]
 
 
 def _each_with_remedy(groups: Iterable[Sequence[Finding]]) -> list[RenderableType]:
     parts: list[RenderableType] = []
     for finding, *others in groups:
         style = STYLES[finding.severity]
-        names = nodeset(f.host for f in (finding, *others)) if others else finding.where or "all hosts"
+        names = folded([f.host for f in (finding, *others)]) if others else finding.where or "all hosts"
         where = f"{names}: "
-        text = Text.assemble((f"{finding.severity.upper():<8}", style), (where, "bold"), finding.seen)
+        text = Text.assemble(
+            (f"{finding.severity.upper():<8}", style), (where, "bold"), shortened(finding.seen)
+        )
         parts.append(Hanging(text, 12))
         parts += [
             Hanging(Text(f"        {label} {line}", style="dim"), 13)
@@ -143,18 +164,11 @@ def _alike(findings: Iterable[Finding]) -> list[list[Finding]]:
 
 def checkup(result: Checkup) -> RenderableType:
     """Whether something is wrong, and then each finding with its reason and its remedy."""
-    findings = [fault.finding for fault in result.faults]
+    found = [fault.finding for fault in result.faults]
     word, style = ("healthy", "bold green") if result.healthy else ("NOT healthy", "bold red")
-    headline = Text.assemble((word, style), f": {_counted(result.hosts, findings, result.seconds)}")
-    groups = _alike(findings)
-    left = sum(len(group) for group in groups[MOST_FINDINGS:])
-    more = [Text(f"… and {left} more; all are in --json")] if left else []
-    if result.healthy:
-        unproven = Text(
-            "No packets were sent. Run `fab validate-overlay` to test the connections.", style="dim"
-        )
-        more.insert(0, unproven)
-    return Group(headline, *_each_with_remedy(groups[:MOST_FINDINGS]), *more)
+    headline = Text.assemble((word, style), f": {_counted(result.hosts, found, result.seconds)}")
+    unproven = Text("No packets were sent. Run `fab validate-overlay` to test the connections.", style="dim")
+    return Group(headline, *findings(found), *([unproven] if result.healthy else []))
 
 
 def _counted(hosts: Sequence[str], findings: Sequence[Finding], seconds: float) -> str:
@@ -173,7 +187,8 @@ def backends(result: Abilities) -> RenderableType:
     advised = ["advisories"] if any(host.advisories for host in result.hosts) else []
     for column in ("host", "engine", CONSUL, ETCD, SWARM, "uses", *advised):
         table.add_column(column)
-    for host in result.hosts:
+    shown, left = worst_first(result.hosts, lambda h: (-len(h.cannot), -len(h.advisories)))
+    for host in shown:
         can = [
             Text(f"no: {one_line(host.cannot[name], 80)}", style="red")
             if name in host.cannot
@@ -184,7 +199,11 @@ def backends(result: Abilities) -> RenderableType:
         table.add_row(
             Text(host.host, style="bold"), one_line(host.engine, 40), *can, host.uses or "-", *known
         )
-    return Group(table, Text(f"auto: {result.chosen}, for {result.why}"))
+    return Group(
+        table,
+        *more(len(left), "hosts that can do as much or more"),
+        Text(f"auto: {result.chosen}, for {result.why}"),
+    )
 
 
 def state(result: State) -> RenderableType:
@@ -200,7 +219,8 @@ def state(result: State) -> RenderableType:
         *(["tunnel"] if any(host.tunnel for host in result.hosts) else []),
     ):
         table.add_column(column)
-    for host in result.hosts:
+    shown, left = worst_first(result.hosts, lambda h: (h.registered, h.tunnel_whole, h.sees))
+    for host in shown:
         table.add_row(
             Text(host.name, style="bold"),
             host.engine,
@@ -210,16 +230,21 @@ def state(result: State) -> RenderableType:
             host.store,
             *([Text(host.tunnel, style="" if host.tunnel_whole else "bold red")] if host.tunnel else []),
         )
-    parts: list[RenderableType] = [table]
+    parts: list[RenderableType] = [
+        table,
+        *more(len(left), f"hosts, {sum(map(result.is_well, left))} of them well"),
+    ]
     parts.append(Text(result.store if result.in_swarm else f"store: {result.store}"))
     whole = len(result.islands) == 1 and all(h.sees == len(result.hosts) - 1 for h in result.hosts)
     if whole:
         parts.append(Text("gossip: whole"))
     elif not result.in_swarm:
         parts.append(
-            Text("gossip: " + (" | ".join(", ".join(i) for i in result.islands) or "none"), style="red")
+            Text("gossip: " + (listed([named(i) for i in result.islands], " | ") or "none"), style="red")
         )
-    parts += [Text(f"network: {line}") for line in result.networks] or [Text("network: no overlay network")]
+    parts += [Text(f"network: {shortened(line)}") for line in result.networks] or [
+        Text("network: no overlay network")
+    ]
     return hung(parts)
 
 

@@ -53,7 +53,7 @@ function keep(from, to) {
 
 function causes() {
   byId("causes").append(...proof.causes.map((cause, number) => {
-    const button = make("button", `show its ${plural(cause.pairs.length, "pair")}`);
+    const button = make("button", `show ${cause.pairs.length < cause.count ? `${cause.pairs.length} of ` : ""}its ${plural(cause.count, "pair")}`);
     button.type = "button";
     button.addEventListener("click", () => {
       chooseCause(button.getAttribute("aria-pressed") === "true" ? null : number);

@@ -1,18 +1,16 @@
 // The page around the grid, its controls, and the start.
 
 function summary() {
-  const all = hosts.length * (hosts.length - 1), green = proof.pairs.filter((pair) => !pair[3].length && pair[2] !== "not measured").length;
+  const { fleet } = proof, all = fleet.hosts * (fleet.hosts - 1), green = (fleet.cells.ok ?? 0) + (fleet.cells.slow ?? 0);
   document.title = `${proof.green ? "proven" : "NOT proven"}: ${proof.network}`;
   byId("verdict").textContent = proof.green ? "PROVEN" : "NOT PROVEN";
   byId("verdict").classList.toggle("green", proof.green);
   byId("headline").textContent = `${green} of ${plural(all, "directed pair")} green on ${proof.network}`;
   byId("about").textContent = [proof.at, `in ${proof.seconds.toFixed(1)} s`, proof.between && `between ${proof.between}`, `overweave ${proof.version}`].filter(Boolean).join("  \u00b7  ");
-  const times = proof.pairs.filter((pair) => pair[4].icmp?.[2] != null).sort((a, b) => b[4].icmp[2] - a[4].icmp[2]);
-  const losses = proof.pairs.map((pair) => pair[4].icmp?.[3]).filter((loss) => loss != null);
-  const numbers = [["hosts", hosts.length], ["green pairs", `${green} / ${all}`]];
+  const numbers = [["hosts", fleet.hosts], ["green pairs", `${green} / ${all}`]];
   if (proof.median != null) numbers.push(["median round trip", time(proof.median)]);
-  if (times.length) numbers.push(["worst round trip", time(times[0][4].icmp[2]), `${hosts[times[0][0]]} \u2192 ${hosts[times[0][1]]}`]);
-  if (losses.length) numbers.push(["pairs with loss", losses.filter((loss) => loss > 0).length]);
+  if (fleet.worst) numbers.push(["worst round trip", time(fleet.worst[0]), `${fleet.worst[1]} \u2192 ${fleet.worst[2]}`]);
+  if (fleet.lossy != null) numbers.push(["pairs with loss", fleet.lossy]);
   if (proof.evidence.length) {
     const vnis = [...new Set(proof.evidence.map((row) => row[1]))];
     numbers.push(["through VXLAN", proof.evidence.reduce((sum, row) => sum + row[3], 0).toLocaleString("en"), `packets, VNI ${vnis.join(", ")}`]);
@@ -27,6 +25,15 @@ function summary() {
   }
   byId("numbers").append(...numbers.map(([term, value, more]) =>
     make("div", [make("dt", term), make("dd", [`${value}`, ...(more ? [make("small", more)] : [])])])));
+}
+
+// What the grid of a large fleet has no room for.
+function rest() {
+  if (!proof.ranking.length) return;
+  const kinds = Object.entries(proof.fleet.cells).map(([is, count]) => `${count} ${is}`).join(", ");
+  byId("part").hidden = false;
+  byId("part").append(make("b", `${hosts.length} of ${proof.fleet.hosts} hosts, the worst first.`), ` Pairs of the whole fleet: ${kinds}. All hosts are listed below, and --json has all pairs.`);
+  byId("more").append(folded("All hosts, the worst first", ["host", "pairs that are red or not measured", "slow pairs"], proof.ranking, false));
 }
 
 function more() {
@@ -101,6 +108,7 @@ function listen() {
 theme("auto");
 summary();
 causes();
+rest();
 more();
 build();
 for (const check of new Set([...proof.checks.overlay, ...proof.checks.underlay])) byId("check").append(new Option(check, check));

@@ -45,15 +45,14 @@ def rows(live: Live, places: Places) -> list[Fault]:
     # Rows to these hosts come with the gossip.
     missing = unseen(live.facts.views)
     for network in live.records.networks.values() if live.records else ():
-        clear = _unambiguous(places.on(network.id))
+        by_subnet = _by_subnet(network, places)
         known = _maybe_in_use(network.id, places)
         for host in live.hosts:
             for space, device, subnet in _devices(network, live, host):
                 if device.up and not space.forwarding:
                     # The kernel always has some rows there, so the rows could not be read.
                     continue
-                in_subnet = tuple(p for p in clear if _is_in(p, subnet))
-                look = _NamespaceRows(host, network.name, space, device, in_subnet)
+                look = _NamespaceRows(host, network.name, space, device, by_subnet[subnet])
                 faults += look.faults(known, places.others)
                 if device.up:
                     faults += look.without_neighbour_row(without=missing.get(host, ()))
@@ -76,15 +75,16 @@ def devices(live: Live, places: Places) -> list[Fault]:
 def lacking(live: Live, places: Places, without: Mapping[str, Iterable[str]]) -> list[MendRows]:
     """Rows that hosts lack because their engine did not see the other host while its containers joined."""
     steps = []
+    networks = [(n, _by_subnet(n, places)) for n in live.records.networks.values()] if live.records else []
     for host, others in without.items():
-        for network in live.records.networks.values() if live.records else ():
+        for network, by_subnet in networks:
             for space, device, subnet in _devices(network, live, host):
+                macs = {row.address: row.mac for row in space.neighbours if row.mac}
+                vteps = {row.mac: row.vtep for row in space.forwarding if row.vtep}
                 write = tuple(
                     Row(p.attachment.address, p.attachment.mac, p.vtep)
-                    for p in _unambiguous(places.on(network.id))
-                    if p.host in others
-                    and _is_in(p, subnet)
-                    and space.vtep_of(p.attachment.address) != p.vtep
+                    for p in by_subnet[subnet]
+                    if p.host in others and vteps.get(macs.get(p.attachment.address, "")) != p.vtep
                 )
                 if write:
                     why = "its engine did not see them join"
@@ -99,6 +99,11 @@ def _devices(network: Network, live: Live, host: str) -> Iterator[tuple[Namespac
         for subnet in network.subnets:
             if space and subnet.vni == device.vni:
                 yield space, device, subnet.subnet
+
+
+def _by_subnet(network: Network, places: Places) -> dict[IPv4Network, tuple[Place, ...]]:
+    clear = _unambiguous(places.on(network.id))
+    return {one.subnet: tuple(p for p in clear if _is_in(p, one.subnet)) for one in network.subnets}
 
 
 def _is_in(place: Place, subnet: IPv4Network) -> bool:
@@ -142,12 +147,19 @@ class _NamespaceRows:
         self, host: str, network: str, space: Namespace, device: Link, places: tuple[Place, ...]
     ) -> None:
         self._host, self._network, self._space, self._device = host, network, space.name, device.name
-        self._places = places
         self._neighbours = {n.address: n for n in space.neighbours if n.device == device.name and n.mac}
         self._forwarding: dict[str, dict[str, bool]] = {}
         for row in space.forwarding:
             if row.device == device.name and row.vtep and row.mac != NOBODYS:
                 self._forwarding.setdefault(row.mac, {})[row.vtep] = row.permanent
+        # Each host has rows for all containers, and nearly all are right.
+        self._places = [
+            p
+            for p in places
+            if (neighbour := self._neighbours.get(p.attachment.address)) is None
+            or neighbour.mac != p.attachment.mac
+            or self._forwarding.get(neighbour.mac) != {p.vtep: True}
+        ]
 
     def faults(self, known: frozenset[str], others: frozenset[str]) -> list[Fault]:
         """``known`` are addresses and MACs that are or may be in use. ``others`` are the VTEPs of engines
@@ -206,11 +218,11 @@ class _NamespaceRows:
     def _of_nobody(self, known: frozenset[str], others: frozenset[str]) -> Iterable[Fault]:
         """These are notes: nothing is broken until another container gets the address, and only then can they
         be fixed."""
-        away = {mac for mac, leads in self._forwarding.items() if not others.isdisjoint(leads)}
+        away = {mac for mac, leads in self._forwarding.items() if others and not others.isdisjoint(leads)}
         nobodys = {
             mac: tuple(vtep for vtep, permanent in leads.items() if permanent)
             for mac, leads in self._forwarding.items()
-            if mac not in known | away and any(leads.values())
+            if mac not in known and mac not in away and any(leads.values())
         }
 
         def left_over(what: str, leads: tuple[str, ...]) -> Fault:

@@ -13,6 +13,8 @@ from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
+from .samples import Samples
+
 NAT = "10.0.2.15"
 """The address that VirtualBox gives to every machine that Vagrant creates."""
 ENOUGH = 4
@@ -72,10 +74,17 @@ def ways(facts: FleetFacts) -> list[Finding]:
         return []
     chosen = {name: advertise for name, advertise in addresses(facts)[0].items() if advertise.address != NAT}
     findings = []
+    peers = {name: IPv4Address(advertise.address) for name, advertise in chosen.items()}
+    samples = Samples(chosen)
     for name, advertise in chosen.items():
+        interfaces = facts.hosts[name].interfaces
+        ranges = ((int(r.destination[0]), int(r.destination[-1])) for r in interfaces.routes)
+        tried = (interfaces.way(peers[other]) for other in samples.peers(name, ranges))
+        if all(route and route.interface == advertise.interface for route in tried):
+            continue
         by_interface: dict[str, list[str]] = {}
-        for other, peer in chosen.items():
-            route = facts.hosts[name].interfaces.way(IPv4Address(peer.address))
+        for other, peer in peers.items():
+            route = interfaces.way(peer)
             if other != name and (way := route.interface if route else "") != advertise.interface:
                 by_interface.setdefault(way, []).append(other)
         for way, others in by_interface.items():

@@ -41,25 +41,30 @@ def groups(failing: Collection[Direction], measured: Collection[Direction]) -> I
     """The fewest groups that hold all ``failing`` directions, which are among those ``measured``. First all
     directions at once; then hosts whose directions all fail, both ways, inwards or outwards; then single
     directions."""
-    order = list(dict.fromkeys(measured))
-    left = [direction for direction in order if direction in set(failing)]
-    hosts = list(dict.fromkeys(name for direction in order for name in direction))
+    if not failing:
+        return
+    order = dict.fromkeys(measured)
+    whole = order.keys() & failing
+    left = {direction: None for direction in order if direction in whole}
+    hosts: dict[str, list[Direction]] = {}
+    for direction in order:
+        for name in direction:
+            hosts.setdefault(name, []).append(direction)
     targets = {to for _, to in order}
     if len(left) == len(order) and len(hosts) > 2 and len(targets) > 1:
         yield Group(tuple(left))
         return
-    whole = set(left)
     for inwards, outwards in ((True, True), (True, False), (False, True)):
-        for host in hosts:
-            on_host = [d for d in order if (inwards and d[1] == host) or (outwards and d[0] == host)]
-            both_ways = inwards and outwards
-            peers = {name for direction in on_host for name in direction} - {host}
-            if len(peers) < 2 or not whole.issuperset(on_host) or not set(left).intersection(on_host):
+        for host, own in hosts.items():
+            on_host = [d for d in own if (inwards and d[1] == host) or (outwards and d[0] == host)]
+            if not whole.issuperset(on_host) or left.keys().isdisjoint(on_host):
                 continue
-            if both_ways and len(on_host) < 2 * len(peers):
+            peers = {name for direction in on_host for name in direction} - {host}
+            if len(peers) < 2 or (inwards and outwards and len(on_host) < 2 * len(peers)):
                 continue
             yield Group(tuple(on_host), host)
-            left = [direction for direction in left if direction not in on_host]
+            for direction in on_host:
+                left.pop(direction, None)
     if len(left) > MANY:
         yield Group(tuple(left))
         return

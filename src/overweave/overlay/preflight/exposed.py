@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network, collapse_addresses
 
 from overweave.core.findings import Finding, warning
-from overweave.overlay.addresses import addresses
+from overweave.overlay.addresses import Advertise, addresses
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.firewall.judge import drops
@@ -30,7 +30,10 @@ def ports(facts: FleetFacts) -> list[Finding]:
     """
     if facts.fleet.tunnel:
         return _open_beside_tunnel(facts)
-    exposed = {name: found for name in facts.machines if (found := sorted(set(_exposed(facts, name))))}
+    advertise, _ = addresses(facts)
+    exposed = {
+        name: found for name in facts.machines if (found := sorted(set(_exposed(facts, name, advertise))))
+    }
     if not exposed:
         return []
     ports_of_all = sorted({port for found in exposed.values() for port in found})
@@ -53,10 +56,9 @@ def _open_beside_tunnel(facts: FleetFacts) -> list[Finding]:
     return [warning("firewall.exposed", seen, matters=MATTERS, fix=fix)] if names else []
 
 
-def _exposed(facts: FleetFacts, name: str) -> Iterator[Port]:
+def _exposed(facts: FleetFacts, name: str, advertise: Mapping[str, Advertise]) -> Iterator[Port]:
     """Ports of a host that the rules certainly leave open at one of its public addresses."""
     fleet, firewall = facts.fleet, facts.machines[name].firewall
-    advertise, _ = addresses(facts)
     if firewall.problem:
         return
     carries = name in (*fleet.servers, *fleet.managers)

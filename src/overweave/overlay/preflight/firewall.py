@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Interface
 
@@ -17,10 +17,11 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.tunnel import INTERFACE
 from overweave.remote.firewall.judge import Dropped, drops
 from overweave.remote.firewall.remedy import remedy, ruler
-from overweave.remote.firewall.rules import Act, Packet, Tool
+from overweave.remote.firewall.rules import Act, Packet, Span, Table, Tool, What
 
 from .engine_settings import writes_no_rules
 from .needed_ports import GOSSIP, needs, of_vxlan
+from .samples import Samples
 
 MANY = 10
 """The most findings about rules for one host, which may drop everything in a thousand ways."""
@@ -69,15 +70,20 @@ class _Verdict:
 def _judge_rules(facts: FleetFacts) -> Iterator[_Verdict]:
     advertise, _ = addresses(facts)
     name_of = {own_address.address: other for other, own_address in advertise.items()}
-    frames = of_vxlan(facts)
+    fleet, frames, samples = facts.fleet, of_vxlan(facts), Samples(advertise)
     for name, machine in facts.machines.items():
         if name not in advertise:
             continue
         own = _interface(facts.hosts[name], advertise[name].address)
+        tables = machine.firewall.tables
+        few = {*samples.peers(name, _address_ranges(tables)), *fleet.servers, *fleet.managers}
         for outgoing in (False, True):
+            tried = _needed(fleet, name, few, advertise, frames, outgoing=outgoing)
+            if not any(any(drops(tables, packet)) for packet in tried):
+                continue
             by_rule: dict[tuple[object, ...], tuple[Dropped, list[Packet]]] = {}
-            for packet in _needed(facts.fleet, name, advertise, frames, outgoing=outgoing):
-                for dropped in drops(machine.firewall.tables, packet):
+            for packet in _needed(fleet, name, fleet.names, advertise, frames, outgoing=outgoing):
+                for dropped in drops(tables, packet):
                     table = dropped.table
                     text = dropped.rule.text if dropped.rule else ""
                     key = (table.tool, table.family, table.name, dropped.chain.name, text, dropped.certain)
@@ -93,6 +99,13 @@ def _judge_rules(facts: FleetFacts) -> Iterator[_Verdict]:
                 ends = [str(p.destination if outgoing else p.source) for p in shown]
                 peers = tuple(dict.fromkeys(name_of[end] for end in ends))
                 yield _Verdict(name, dropped, shown, peers, dropped.certain and bool(lost), outgoing, own)
+
+
+def _address_ranges(tables: Iterable[Table]) -> Iterator[Span]:
+    for rule in (rule for table in tables for chain in table.chains.values() for rule in chain.rules):
+        for condition in rule.conditions:
+            if condition.what in (What.SOURCE, What.DESTINATION):
+                yield from condition.spans
 
 
 def _as_finding(facts: FleetFacts, verdict: _Verdict, frames: Port) -> Finding:
@@ -133,17 +146,24 @@ def _interface(host: HostFacts, address: str) -> IPv4Interface:
 
 
 def _needed(
-    fleet: Fleet, name: str, advertise: dict[str, Advertise], frames: Port, *, outgoing: bool
+    fleet: Fleet,
+    name: str,
+    others: Iterable[str],
+    advertise: dict[str, Advertise],
+    frames: Port,
+    *,
+    outgoing: bool,
 ) -> Iterator[Packet]:
     """The first packet of each connection between a host and the others."""
     own = IPv4Address(advertise[name].address)
     interface = INTERFACE if fleet.tunnel else advertise[name].interface
-    for other in fleet.names:
+    needed = needs(fleet)
+    for other in others:
         if other == name or other not in advertise:
             continue
         peer = IPv4Address(advertise[other].address)
         carries = (other if outgoing else name) in (*fleet.servers, *fleet.managers)
-        vital = [need.port for need in needs(fleet) if need.vital and (need.everywhere or carries)]
+        vital = [need.port for need in needed if need.vital and (need.everywhere or carries)]
         for port in (frames, *vital):
             ends = (own, peer) if outgoing else (peer, own)
             yield Packet(port.protocol, *ends, port.number, interface, outgoing)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from overweave.core.findings import Finding, error
 from overweave.overlay.addresses import addresses
 from overweave.overlay.network import network_differences
@@ -14,9 +16,15 @@ def attributes(facts: FleetFacts) -> list[Finding]:
     if addresses(facts)[1]:
         return []
     findings = []
+    # All hosts list the same network, and what is wanted of it depends on all of them.
+    compared: dict[str, Sequence[str]] = {}
     for host in facts.hosts.values():
         network = host.engine.network(facts.fleet.network.name) if isinstance(host.engine, Engine) else None
-        if network and (differences := network_differences(facts, network)):
+        if network is None:
+            continue
+        if (seen := repr(network)) not in compared:
+            compared[seen] = network_differences(facts, network)
+        if differences := compared[seen]:
             findings.append(
                 error(
                     "network.attributes",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 
 from overweave.core.errors import NoWayToPorts
 from overweave.core.model import Fleet
@@ -15,6 +16,7 @@ from overweave.remote.facts.swarm.nodes import REACHABLE, Node, SwarmFacts
 from overweave.remote.gossip.islands import View
 
 from .credentials import Credentials
+from .docker_unit import Unit
 from .engine import Engine
 from .host import HostFacts
 from .machine import Machine
@@ -74,6 +76,15 @@ class FleetFacts:
     def with_fleet(self, fleet: Fleet) -> FleetFacts:
         """The same facts for a fleet that should be different."""
         return replace(self, fleet=fleet)
+
+    @cached_property
+    def has_engine_without_token(self) -> bool:
+        """Whether an engine uses the store without its token. Access control would lock it out."""
+        token = self.credentials.engine if self.credentials else None
+        return any(
+            isinstance(host.unit, Unit) and host.unit.uses_store and host.credentials.running != token
+            for host in self.hosts.values()
+        )
 
     def node_id(self, name: str) -> str:
         """The id of a host's node, "" if it has none. If the engine is down or a locked manager, the id comes

@@ -151,7 +151,7 @@ def test_of_many_red_pairs_the_rest_is_counted():
     )
     said = printed(replace(result, pairs=pairs))
     assert said.count("  RED ") == 20
-    assert "  … and 9 more; all are in --json and --html\n" in said
+    assert "  … and 9 more; all are in --json\n" in said
 
 
 def test_checks_without_a_verdict_are_told_as_such():
@@ -170,7 +170,7 @@ def test_causes_that_differ_in_their_place_alone_are_told_once():
     assert "\ncause: host1, host2: it is odd (moby#1)\n  fix: mend it\n" in said
     assert "\ncause: host3: it is odd\n  fix: mend host3\n" in said
     many = tuple(Cause("r", f"host{n}", f"seen {n}", "mend it") for n in range(25))
-    assert "\n… and 5 more causes; all are in --json and --html\n" in printed(fleet(3, causes=many))
+    assert "\n… and 5 more causes; all are in --json\n" in printed(fleet(3, causes=many))
 
 
 def test_isolation_tells_what_was_reached():
