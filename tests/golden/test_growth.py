@@ -24,7 +24,7 @@ from overweave.remote.steps import RemoveVolume, Stage, StartContainer, make_pla
 fleet = cache(LargeFleet)
 NAMES = [f"host{n}" for n in range(1, 1001)]
 CALLS_FOR_A_PAIR = [
-    ("swarm", "preflight", 70),
+    ("swarm", "preflight", 85),
     ("swarm", "plan", 5),
     ("swarm", "plan_again", 5),
     ("swarm", "doctor", 80),

@@ -1,4 +1,4 @@
-"""The task that measures how fast an overlay is."""
+"""The task that measures how fast an overlay is, and tunes it."""
 
 from __future__ import annotations
 
@@ -6,11 +6,17 @@ from typing import Any
 
 from invoke.exceptions import Exit
 
-from overweave.core.errors import UsageError, refuse
-from overweave.core.parallel import each
-from overweave.overlay.addresses import addresses
-from overweave.overlay.look import look
+from overweave.cli.report import bench_data, bench_text, data, text, tuning_text
+from overweave.core.errors import UsageError
+from overweave.overlay.bench import untune as untuning
+from overweave.overlay.bench.figures import Benchmark
+from overweave.overlay.bench.measure import Wanted
+from overweave.overlay.bench.run import Bench
+from overweave.overlay.bench.settings import candidates
+from overweave.overlay.session import Session
+from overweave.remote.steps import Stage, make_plan
 
+from . import output_files
 from . import session as run
 from .executor import FleetContext, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
@@ -18,6 +24,7 @@ from .options import LOCKED_HOSTS, OptionGroup
 FAILED = 1
 SECONDS = (0.1, 60.0)
 STREAMS = (1, 64)
+QUESTION = "Each setting goes on and off several times, and some cards drop their link for seconds then."
 PORTS = (0, 65535)
 
 
@@ -28,8 +35,11 @@ PORTS = (0, 65535)
         "streams": "number of parallel TCP streams (default: 4)",
         "port": "TCP and UDP port of the underlay that firewalls let through (default: any free one)",
         "all-pairs": "measure every pair, not only the first 5 rounds",
+        "tune": "try offloads, GRO and queue lengths of the hosts' interfaces, and keep what helps",
+        "untune": "undo what --tune has kept, and measure nothing",
+        "dry-run": "with --tune or --untune: print the plan and end",
+        "yes": "don't ask before --tune changes interfaces",
     },
-    only_looks=True,
 )
 def bench_overlay(
     c: FleetContext,
@@ -40,52 +50,69 @@ def bench_overlay(
     port: int = 0,
     all_pairs: bool = False,
     json: str | None = None,
+    tune: bool = False,
+    untune: bool = False,
+    dry_run: bool = False,
+    yes: bool = False,
 ) -> None:
     """
     Measure the overlay's speed, and what limits it.
 
     Compares the overlay with the network below it: throughput of one and of many TCP streams, requests and
-    datagrams, with percentiles of their round trips. No host is in two measurements at once. Loads the
-    network and the hosts while it runs; changes nothing. Exit code 1 if the overlay did not carry something.
+    datagrams, with percentiles of their round trips, and the CPU in use. Says what would make it faster. No
+    host is in two measurements at once. Loads the network and the hosts while it runs. Exit code 1 if the
+    overlay did not carry something.
+
+    Only --tune and --untune change hosts. --tune measures each setting six times on and six times off, and
+    keeps it where it helps beyond noise, also across boots.
 
     Example: fab bench-overlay -H host1,host2 --seconds 2
     """
-    # Here, and not above: every other command would wait for these imports at its start.
-    from overweave.cli.report import bench_data, bench_text
-    from overweave.overlay.bench import ends
-    from overweave.overlay.bench.measure import Wanted, measure
-
+    if tune and untune:
+        raise UsageError("--tune and --untune contradict each other", hint="choose one of them")
     wanted = Wanted(
         _within("--seconds", seconds, SECONDS), _within("--streams", streams, STREAMS),
         _within("--port", port, PORTS), all_pairs,
     )  # fmt: skip
-    progress = run.Progress()
-    with run.session(
-        c, **hosts, progress=progress, task="bench-overlay", only_looks=True, network=network
-    ) as session:
-        fleet = session.fleet
-        if len(fleet.hosts) < 2:
-            raise UsageError("a benchmark needs two hosts", hint="as in fab bench-overlay -H host1,host2")
-        facts = look(session)
-        advertise, refused = addresses(facts)
-        refuse(refused)
-        endpoints = each(
-            fleet.names,
-            lambda name: ends.find_ends(session.hosts[name], fleet, facts.hosts[name], advertise[name]),
-            cancel=session.cancel,
-        ).all()
-        result = measure(
-            session.hosts,
-            endpoints,
-            fleet.network.name,
-            wanted,
-            clock=session.clock,
-            cancel=session.cancel,
-            progress=progress,
-        )
-        run.show(bench_text.benchmark(result), bench_data.benchmark(result), json)
-        if result.failed:
-            raise Exit(code=FAILED)
+    output_files.wanted(json=json)
+    only_looks = dry_run or not (tune or untune)
+    with run.session(c, **hosts, task="bench-overlay", only_looks=only_looks, network=network) as session:
+        if untune:
+            plan = untuning.make_untuning(session, session.fleet.names)
+            run.show(text.plan(plan, session.fleet.names), data.plan(plan), json)
+            if not dry_run:
+                untuning.untune(session, plan)
+        elif tune:
+            _tune(session, Bench(session, wanted), json, dry_run=dry_run, yes=yes)
+        else:
+            _conclude(Bench(session, wanted).measure(), json)
+
+
+def _tune(session: Session, bench: Bench, json: str | None, *, dry_run: bool, yes: bool) -> None:
+    settings = candidates(bench.links())
+    plan = make_plan(*(Stage(f"try {kind}", tuple(steps)) for kind, steps in settings.items()))
+    shown = text.plan(plan, session.fleet.names)
+    if dry_run:
+        run.show(shown, data.plan(plan), json)
+        return
+    if plan:
+        text.console(stderr=json == output_files.STDOUT).print(shown)
+        run.confirm(QUESTION, yes=yes)
+    before = bench.measure(settings)
+    if before.failed:
+        session.progress("", "nothing is tried on an overlay that fails: `fab validate-overlay` says why")
+        _conclude(before, json)
+    trials = [bench.tune(kind, steps) for kind, steps in settings.items()]
+    after = bench.measure(settings) if any(trial.kept for trial in trials) else before
+    run.show(tuning_text.tuning(before, trials, after), bench_data.tuning(before, trials, after), json)
+    if after.failed:
+        raise Exit(code=FAILED)
+
+
+def _conclude(result: Benchmark, json: str | None) -> None:
+    run.show(bench_text.benchmark(result), bench_data.benchmark(result), json)
+    if result.failed:
+        raise Exit(code=FAILED)
 
 
 def _within(option: str, value: Any, bounds: tuple[float, float]) -> Any:

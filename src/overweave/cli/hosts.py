@@ -20,6 +20,7 @@ from overweave.hosts.change import Change
 from overweave.inventory.decode import decode_text
 from overweave.inventory.hosts_option import parse_host
 from overweave.inventory.yaml_text import lines_of
+from overweave.overlay.bench.untune import make_untuning, untune
 from overweave.overlay.restarts import told_of_deleted
 from overweave.remote.facts.parsing import ipv4
 from overweave.remote.steps import LeaveNetwork, Plan, RestartEngine
@@ -146,26 +147,31 @@ def remove_host(
         only_looks=dry_run,
     ) as session:
         order = among.names
+        untuning = Plan() if dead else make_untuning(session, [wanted_host.name])
         if dry_run:
             plan, _ = (
                 remove_dead.make_forget(session, wanted_host.name, known, address=address)
                 if dead
                 else remove.make_leave(session, wanted_host.name, disconnect=disconnect)
             )
+            plan = Plan(untuning.stages + plan.stages)
             run.show(text.plan(plan, order), data.plan(plan), json)
             return
 
         def before(plan: Plan) -> None:
+            plan = Plan(untuning.stages + plan.stages)
             if not plan:
                 return
             text.console(stderr=json == "-").print(text.plan(plan, order))
             run.confirm(_question(wanted_host.name, plan, dead=dead), yes=yes)
+            untune(session, untuning)
 
         result = (
             remove_dead.forget(session, wanted_host.name, known, before, address=address)
             if dead
             else remove.leave(session, wanted_host.name, before, disconnect=disconnect)
         )
+        result = replace(result, plan=Plan(untuning.stages + result.plan.stages))
         file = file_of(c.host_names, hosts["inventory"], may_be_lab=not c.own_ssh_config)
         done = (
             f"{wanted_host.name} is out of the overlay"

@@ -302,6 +302,7 @@ def destroy_overlay(
     """
     # Here, and not above: a deployment would wait for these imports at its start.
     from overweave.hosts import destroy
+    from overweave.overlay.bench.untune import make_untuning
     from overweave.overlay.swarm_mode import staying
 
     progress = run.Progress()
@@ -310,6 +311,7 @@ def destroy_overlay(
     ) as session:
         facts = destroy.look_at_overlay(session)
         plan = destroy.make_teardown(session, facts)
+        plan = Plan(make_untuning(session, session.fleet.names).stages + plan.stages)
         if not plan:
             text.console().print("nothing to do: nothing of Overweave is here")
             return

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import asdict
 from typing import Any
 
 from overweave.overlay.bench.figures import MANY, MEASURES, ONE, PLANES, REQUESTS, Benchmark, Plane
+from overweave.overlay.bench.trials import Trial
 
 from .data import VERSION
 
@@ -34,6 +36,32 @@ def benchmark(result: Benchmark) -> dict[str, Any]:
         "devices": {host: asdict(device) for host, device in result.devices.items()},
         "limits": [
             {"kind": limit.kind, "hosts": list(limit.hosts), "told": limit.text} for limit in result.limits
+        ],
+        "advice": [{"hosts": list(one.hosts), "told": one.text} for one in result.advice],
+    }
+
+
+def tuning(before: Benchmark, trials: Sequence[Trial], after: Benchmark) -> dict[str, Any]:
+    return benchmark(after) | {"before": benchmark(before), "trials": [_trial(trial) for trial in trials]}
+
+
+def _trial(trial: Trial) -> dict[str, Any]:
+    return {
+        "setting": trial.kind,
+        "commands": dict(trial.commands),
+        "kept": list(trial.kept),
+        "error": trial.error or None,
+        "comparisons": [
+            {
+                "from": one.pair[0],
+                "to": one.pair[1],
+                "figure": one.figure,
+                "without": [round(value) for value in one.off],
+                "with": [round(value) for value in one.on],
+                "helps": one.helps,
+                "harms": one.harms,
+            }
+            for one in trial.comparisons
         ],
     }
 

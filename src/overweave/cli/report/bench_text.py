@@ -15,9 +15,11 @@ from overweave.overlay.bench.figures import (
     ONE,
     OVERLAY,
     PLANES,
+    RATES,
     REQUESTS,
     UNDERLAY,
     Benchmark,
+    Flow,
     Limit,
     Measured,
     Trips,
@@ -27,7 +29,6 @@ MOST = 12
 """Up to this many pairs, all figures are shown. Beyond that, only the medians and the `WORST`."""
 WORST = 5
 NAMES = 5
-RATES = (ONE, MANY, REQUESTS)
 FASTER, FAIR = 0.9, 0.5
 
 
@@ -41,11 +42,14 @@ def benchmark(result: Benchmark) -> RenderableType:
         Text("round trips in milliseconds", style="bold"),
         _trips(pairs),
         Text(),
+        Text("CPU in use, by other work too: sender / receiver, in cores", style="bold"),
+        _processors(result, pairs),
+        Text(),
     ]
     if len(pairs) < len(result.pairs):
         parts.append(Text(f"the {len(pairs)} slowest of {len(result.pairs)} pairs; all are in --json"))
     parts += _missing_figures(result)
-    parts += [_limit(limit, result.hosts) for limit in result.limits]
+    parts += [_limit(limit, result.hosts) for limit in (*result.limits, *result.advice)]
     count = len(result.pairs) + len(result.left_out)
     left = f"; {len(result.left_out)} pairs not measured: --all-pairs does" if result.left_out else ""
     parts.append(
@@ -87,11 +91,11 @@ def _rates(result: Benchmark, pairs: tuple[Measured, ...]) -> Table:
 
 def _ratio(name: str, values: Iterable[float | None], ratio: float | None) -> Text:
     style = "" if ratio is None else "green" if ratio >= FASTER else "yellow" if ratio >= FAIR else "red"
-    figures = " / ".join(_figure(name, value) for value in values)
+    figures = " / ".join(figure(name, value) for value in values)
     return Text.assemble(f"{figures}  ", ("" if ratio is None else f"{ratio:.2f}", style))
 
 
-def _figure(name: str, value: float | None) -> str:
+def figure(name: str, value: float | None) -> str:
     if value is None:
         return "-"
     if name == REQUESTS:
@@ -126,6 +130,23 @@ def _part(trips: Trips | None, part: str) -> str:
     return f"{value:.3f}" if value < 10 else f"{value:.1f}"
 
 
+def _processors(result: Benchmark, pairs: tuple[Measured, ...]) -> Table:
+    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
+    table.add_column("from -> to", style="bold")
+    for head in ("", "1 stream", f"{result.streams} at once"):
+        table.add_column(head)
+    for pair in pairs:
+        for plane in PLANES:
+            cells = (_cores(pair, pair.planes[plane].flows.get(name)) for name in (ONE, MANY))
+            table.add_row(f"{pair.source} -> {pair.target}" if plane == PLANES[0] else "", plane, *cells)
+    return table
+
+
+def _cores(pair: Measured, flow: Flow | None) -> str:
+    both = (flow.busy.get(host) if flow else None for host in (pair.source, pair.target))
+    return " / ".join(f"{busy.all * busy.cores:.1f} of {busy.cores}" if busy else "-" for busy in both)
+
+
 def _missing_figures(result: Benchmark) -> list[Text]:
     """Each reason once, with the first pair that has it."""
     pairs_by_reason: dict[tuple[str, str], list[str]] = {}
@@ -153,4 +174,10 @@ def _limit(limit: Limit, everybody: tuple[str, ...]) -> Text:
     )
 
 
-TITLES = {"mtu": "MTU limit", "cpu": "CPU limit", "offload": "offload limit", "unknown": "limit"}
+TITLES = {
+    "mtu": "MTU limit",
+    "cpu": "CPU limit",
+    "offload": "offload limit",
+    "unknown": "limit",
+    "advice": "to go faster",
+}

@@ -13,6 +13,7 @@ PLANES = (UNDERLAY, OVERLAY)
 ONE, MANY, REQUESTS, DATAGRAMS = "one", "many", "requests", "datagrams"
 MEASURES = (ONE, MANY, REQUESTS, DATAGRAMS)
 """One TCP stream, several at once, small requests and replies on one TCP connection, and as datagrams."""
+RATES = (ONE, MANY, REQUESTS)
 
 
 @dataclass(frozen=True)
@@ -98,7 +99,8 @@ class Device:
 
 @dataclass(frozen=True)
 class Limit:
-    """Something that keeps the overlay from being faster. ``kind`` is mtu, cpu, offload or unknown."""
+    """Something that keeps the overlay from being faster. ``kind`` is mtu, cpu, offload or unknown; or
+    advice, for what to do about it."""
 
     kind: str
     text: str
@@ -119,6 +121,7 @@ class Benchmark:
     left_out: tuple[Pair, ...] = ()
     took: float = 0.0
     limits: tuple[Limit, ...] = ()
+    advice: tuple[Limit, ...] = ()
 
     @property
     def failed(self) -> tuple[Measured, ...]:

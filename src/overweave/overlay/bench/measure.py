@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import secrets
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from overweave.core.errors import Refused
@@ -21,6 +21,7 @@ from .figures import (
     ONE,
     OVERLAY,
     PLANES,
+    RATES,
     REQUESTS,
     UNDERLAY,
     Benchmark,
@@ -101,6 +102,24 @@ def measure(
     )
 
 
+def overlay_rates(
+    readers: Mapping[str, Reader],
+    ends: Mapping[str, End],
+    chosen: Sequence[Sequence[Pair]],
+    wanted: Wanted,
+    clock: Clock,
+    cancel: Cancel,
+) -> list[Measured]:
+    """Only the `RATES` of the overlay, in the ``chosen`` rounds."""
+    used = {name: ends[name] for pairs in chosen for pair in pairs for name in pair}
+    bench = _Bench(readers, used, wanted, len(chosen), clock, cancel, (OVERLAY,), RATES)
+    try:
+        bench.start()
+        return [one for pairs in chosen for one in each(pairs, bench.pair, cancel=cancel).all().values()]
+    finally:
+        bench.close()
+
+
 class _Bench:
     def __init__(
         self,
@@ -110,7 +129,10 @@ class _Bench:
         count: int,
         clock: Clock,
         cancel: Cancel,
+        planes: Sequence[str] = PLANES,
+        measures: Sequence[str] = MEASURES,
     ) -> None:
+        self._planes, self._measures = planes, measures
         self._readers, self._ends, self._wanted = readers, ends, wanted
         self._clock, self._cancel = clock, cancel
         self._token = secrets.token_hex(8)
@@ -124,7 +146,8 @@ class _Bench:
 
     def _start(self, name: str) -> None:
         end = self._ends[name]
-        for plane, address, port in ((UNDERLAY, end.outer, self._wanted.port), (OVERLAY, end.inner, 0)):
+        for plane in self._planes:
+            address, port = (end.outer, self._wanted.port) if plane == UNDERLAY else (end.inner, 0)
             agent = Agent(
                 self._readers[name],
                 "bench-agent.pl",
@@ -154,7 +177,7 @@ class _Bench:
     def pair(self, pair: Pair) -> Measured:
         source, target = pair
         planes = {plane: Plane({}, {}, {}) for plane in PLANES}
-        for name, plane in itertools.product(MEASURES, PLANES):
+        for name, plane in itertools.product(self._measures, self._planes):
             known = planes[plane]
             flows, round_trips, missing = dict(known.flows), dict(known.trips), dict(known.missing)
             try:

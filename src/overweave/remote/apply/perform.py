@@ -23,6 +23,7 @@ from . import (
     store_restore,
     swarm,
     swarm_secrets,
+    tuning,
     tunnel,
 )
 from .actions import Actions
@@ -36,6 +37,7 @@ ACTIONS = (
     .on(steps.RemoveFile, files.remove_file)
     .on(steps.InstallUnit, files.install_unit)
     .on(steps.RemoveUnit, files.remove_unit)
+    .on(steps.TuneLink, tuning.tune_link)
     .on(steps.InstallPackages, tunnel.install_packages)
     .on(steps.RemovePackages, tunnel.remove_packages)
     .on(steps.InstallTunnel, tunnel.install_tunnel)

@@ -67,6 +67,7 @@ from .swarm import (
     TakeOverSwarm,
     UnlockSwarm,
 )
+from .tuning import TuneLink
 from .tunnel import (
     ClosePorts,
     ConnectTunnel,
@@ -153,6 +154,7 @@ __all__ = [
     "StopContainers",
     "TakeOverSwarm",
     "TellLeft",
+    "TuneLink",
     "UnlockSwarm",
     "UpgradeEngine",
     "WriteFile",

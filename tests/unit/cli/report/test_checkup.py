@@ -71,7 +71,7 @@ def test_hundreds_of_findings_are_cut_short():
     overlay.change(1, neighbours=(*space(1).neighbours, *(neighbour(n) for n in range(10, 50))))
     lines = shown(text.checkup(checkup(overlay))).splitlines()
     assert lines[0] == "healthy: 3 hosts in 1.2 s: 40 notes"
-    assert lines[-1] == "… and 10 more; all are in --json"
+    assert lines[-3] == "… and 10 more; all are in --json"
 
 
 def test_programs_read_findings_with_the_steps_that_would_mend_them():

@@ -1,0 +1,33 @@
+"""What would make an overlay faster. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from overweave.remote.facts.tuning import LinkSettings
+
+from .figures import Benchmark, Limit
+from .settings import WHY, candidates, left_alone
+
+JUMBO = 9000
+
+
+def advice(
+    result: Benchmark, links: Mapping[str, LinkSettings], tried: Collection[str] = ()
+) -> tuple[Limit, ...]:
+    """``tried`` are the kinds of settings that have just had their trial."""
+    hosts: dict[str, list[str]] = {}
+    for kind, steps in candidates(links).items():
+        if kind not in tried:
+            hosts[f"`fab bench-overlay --tune` tries {kind}, as {WHY[kind]}"] = [step.host for step in steps]
+    for host, link in links.items():
+        for reason in left_alone(link):
+            hosts.setdefault(reason, []).append(host)
+    is_busy = any(limit.kind == "cpu" for limit in result.limits)
+    if is_busy and all(device.mtu <= 1500 for device in result.devices.values()):
+        larger = (
+            f"fewer, larger packets: if the switches carry an MTU of {JUMBO}, give it to the interfaces, and "
+            f"run `fab deploy-overlay --mtu {JUMBO} --replace-network`"
+        )
+        hosts[larger] = list(result.hosts)
+    return tuple(Limit("advice", text, tuple(names)) for text, names in hosts.items())

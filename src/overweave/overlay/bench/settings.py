@@ -1,0 +1,89 @@
+"""Settings of an interface that may make the overlay faster, and the steps to them and back. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+
+from overweave.core.render import render
+from overweave.overlay.preflight.kernel import PASSING_ON, RISKY
+from overweave.remote.facts.tuning import FILES, GRO, OFFLOADS, QUEUE, UNITS, LinkSettings
+from overweave.remote.steps import RemoveUnit, TuneLink
+
+CHECKSUMS = (
+    "tx-checksum-ip-generic",
+    "tx-checksum-ipv4",
+    "tx-udp_tnl-segmentation",
+    "tx-udp_tnl-csum-segmentation",
+)
+"""With these the card computes checksums inside VXLAN."""
+FEATURES = {
+    # These need each other, so one alone would show no gain.
+    OFFLOADS: (
+        *CHECKSUMS,
+        "rx-checksumming",
+        "tx-scatter-gather",
+        "tx-tcp-segmentation",
+        "generic-segmentation-offload",
+    ),
+    GRO: ("generic-receive-offload",),
+}
+SHORT = {"rx-checksumming": "rx", "generic-segmentation-offload": "gso", "generic-receive-offload": "gro"}
+"""ethtool prints these by other names than it takes."""
+USUAL_QUEUE = 1000
+"""Linux's default. A longer one makes requests wait behind streams, which we don't measure."""
+PLAIN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
+"""Names of interfaces that mean nothing else in a unit file."""
+WHY = {
+    OFFLOADS: "a processor cuts and sums each packet",
+    GRO: "a processor receives each packet by itself",
+    QUEUE: "a short queue drops packets",
+}
+
+
+def candidates(links: Mapping[str, LinkSettings]) -> dict[str, list[TuneLink]]:
+    """What is worth a trial, by its kind, in the order of the trials."""
+    steps: dict[str, list[TuneLink]] = {kind: [] for kind in UNITS}
+    for host, link in links.items():
+        for kind, command, back in _commands(link) if PLAIN.fullmatch(link.interface) else ():
+            # An existing unit has the only record of the former settings.
+            if kind not in link.tuned:
+                unit = render("tune.service.j2", interface=link.interface, command=command, back=back)
+                steps[kind].append(
+                    TuneLink(host, WHY[kind], UNITS[kind], {FILES[kind]: unit}, {}, "", command)
+                )
+    return {kind: found for kind, found in steps.items() if found}
+
+
+def left_alone(link: LinkSettings) -> Iterator[str]:
+    """Why something is not tried."""
+    if link.off is None:
+        yield "offloads are unknown: install ethtool"
+    if not PLAIN.fullmatch(link.interface):
+        yield f"a unit can't name interface {link.interface}: give it a name of letters and digits"
+    if _off_on_purpose(link):
+        yield f"offloads of {link.interface} stay off: its card may compute wrong checksums (moby/moby#41775)"
+    for kind, _, _ in _commands(link):
+        if kind in link.tuned:
+            yield f"what {UNITS[kind]} had set is lost: `systemctl restart {UNITS[kind]}` sets it again"
+
+
+def removal(host: str, kind: str, why: str) -> RemoveUnit:
+    return RemoveUnit(host, why, UNITS[kind], (FILES[kind],))
+
+
+def _off_on_purpose(link: LinkSettings) -> bool:
+    """Preflight advises it for some cards, and a bond or a VLAN may be on top of one."""
+    return link.driver in (*RISKY, *PASSING_ON) and any(name in (link.off or ()) for name in CHECKSUMS)
+
+
+def _commands(link: LinkSettings) -> Iterator[tuple[str, str, str]]:
+    """The kind, the command, and the one that undoes it."""
+    for kind, features in FEATURES.items():
+        names = [SHORT.get(name, name) for name in features if name in (link.off or ())]
+        if names and not (kind == OFFLOADS and _off_on_purpose(link)):
+            on, off = (" ".join(f"{name} {state}" for name in names) for state in ("on", "off"))
+            yield kind, f"ethtool -K {link.interface} {on}", f"ethtool -K {link.interface} {off}"
+    if link.queue is not None and link.queue < USUAL_QUEUE:
+        command = f"ip link set dev {link.interface} txqueuelen"
+        yield QUEUE, f"{command} {USUAL_QUEUE}", f"{command} {link.queue}"

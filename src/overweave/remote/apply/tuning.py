@@ -1,0 +1,16 @@
+"""Changes settings of a host's interface."""
+
+from __future__ import annotations
+
+from overweave.core.command import change_script
+from overweave.remote.steps import TuneLink
+
+from .files import install_unit
+from .world import World
+
+START = 'systemctl start "$1" 2> /dev/null || { journalctl -t "$1" -o cat -n 4 --no-pager; exit 1; }'
+
+
+def tune_link(step: TuneLink, world: World) -> None:
+    install_unit(step, world)
+    world.writers[step.host].do(change_script(START, step.unit))

@@ -1,0 +1,68 @@
+"""`bench-overlay --tune` on real hosts, one of which has its offloads off."""
+
+from __future__ import annotations
+
+import json
+import signal
+
+import pytest
+from tests.lab.bed import changes
+
+from overweave.lab import faults
+from overweave.lab.waiting import wait_for
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+TUNE = ("bench-overlay", "-H", "host1,host3", "--tune", "--seconds", "0.3")
+OFF = "ethtool -K eth0 tx off sg off tso off gso off"
+IS_ON = "tx-tcp-segmentation: on"
+
+
+@pytest.fixture
+def slow(deployed):
+    """GRO is on, which leaves a single trial."""
+    for name in ("host1", "host3"):
+        deployed.do(name, "ethtool -K eth0 gro on")
+        deployed.undo.append(lambda n=name: deployed.do(n, OFF.replace("off", "on") + " gro off"))
+    deployed.do("host3", OFF)
+    return deployed
+
+
+def settings(bed):
+    return bed.do("host3", "ethtool -k eth0; find /etc/systemd/system -name 'overweave-t*'")
+
+
+def test_what_helps_is_kept_across_a_boot_and_can_be_undone(slow):
+    before, state = settings(slow), slow.state()
+    assert "run `ethtool -K eth0 tx-checksum-ip-generic on" in slow.fab("--dry", *TUNE).ok().out
+    assert "Nobody is there to ask" in slow.fab(*TUNE).said
+    assert (settings(slow), changes(state, slow.state())) == (before, [])
+
+    (trial,) = json.loads(slow.fab(*TUNE, "--yes", "--json").ok().out)["trials"]
+    assert (trial["setting"], trial["kept"]) == ("offloads", ["host3"])
+    assert "nothing to try" in slow.fab(*TUNE).ok().out
+    slow.fab("bench-overlay", "--untune", "--dry-run").ok()
+    assert IS_ON in settings(slow)
+
+    # The interface of a lab host outlives it.
+    slow.do("host3", OFF)
+    faults.power_off(slow.lab.host("host3"))
+    faults.power_on(slow.lab.host("host3"))
+    wait_for(lambda: IS_ON in settings(slow), 60, "the settings after the boot")
+    slow.fab("bench-overlay", "--untune").ok()
+    assert settings(slow) == before
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_a_trial_that_is_broken_off_leaves_nothing(slow, number):
+    before = settings(slow)
+    assert slow.broken_off("turn 6 of 12, with offloads", number, "fab", *TUNE, "--yes").status != 0
+    wait_for(lambda: settings(slow) == before, 60, "the former settings")
+
+
+@pytest.mark.parametrize("task", ["remove-host host3", "destroy-overlay"])
+def test_a_host_without_the_overlay_has_nothing_of_it(slow, task):
+    before = settings(slow)
+    assert "offloads on host3: kept\n" in slow.fab(*TUNE, "--yes").ok().out
+    assert "remove overweave-tune-offloads.service" in slow.fab(*task.split(), "--yes").ok().out
+    assert settings(slow) == before
