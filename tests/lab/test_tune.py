@@ -15,6 +15,15 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 TUNE = ("bench-overlay", "-H", "host1,host3", "--tune", "--seconds", "0.3")
 OFF = "ethtool -K eth0 tx off sg off tso off gso off"
+UNIT = "/etc/systemd/system/offloads-off.service"
+OFF_AT_BOOT = f"""[Unit]
+Before=network-online.target ssh.service
+[Service]
+Type=oneshot
+ExecStart=/usr/bin/env {OFF} gro on
+[Install]
+WantedBy=multi-user.target"""
+"""A lab host gets a new interface at each boot, with its offloads on."""
 IS_ON = "tx-tcp-segmentation: on"
 
 
@@ -44,8 +53,8 @@ def test_what_helps_is_kept_across_a_boot_and_can_be_undone(slow):
     slow.fab("bench-overlay", "--untune", "--dry-run").ok()
     assert IS_ON in settings(slow)
 
-    # The interface of a lab host outlives it.
-    slow.do("host3", OFF)
+    slow.do("host3", f"echo '{OFF_AT_BOOT}' > {UNIT}; systemctl enable offloads-off; sync")
+    slow.undo.append(lambda: slow.do("host3", f"systemctl disable offloads-off; rm {UNIT}"))
     faults.power_off(slow.lab.host("host3"))
     faults.power_on(slow.lab.host("host3"))
     wait_for(lambda: IS_ON in settings(slow), 60, "the settings after the boot")
@@ -56,7 +65,7 @@ def test_what_helps_is_kept_across_a_boot_and_can_be_undone(slow):
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 def test_a_trial_that_is_broken_off_leaves_nothing(slow, number):
     before = settings(slow)
-    assert slow.broken_off("turn 6 of 12, with offloads", number, "fab", *TUNE, "--yes").status != 0
+    assert slow.broken_off("turn 6 of 12, with offloads", number, *TUNE, "--yes").status != 0
     wait_for(lambda: settings(slow) == before, 60, "the former settings")
 
 

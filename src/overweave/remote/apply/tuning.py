@@ -8,7 +8,12 @@ from overweave.remote.steps import TuneLink
 from .files import install_unit
 from .world import World
 
-START = 'systemctl start "$1" 2> /dev/null || { journalctl -t "$1" -o cat -n 4 --no-pager; exit 1; }'
+START = """\
+since=$(date +%s)
+systemctl start "$1" 2> /dev/null && exit
+journalctl -t "$1" --since "@$since" -o cat -n 4 --no-pager | uniq
+exit 1
+"""
 
 
 def tune_link(step: TuneLink, world: World) -> None:

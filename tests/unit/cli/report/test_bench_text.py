@@ -64,7 +64,8 @@ def test_what_is_not_measured_is_said_with_its_reason_once():
 def test_of_a_large_fleet_the_slowest_pairs_are_shown():
     pairs = [pair(f"h{n}", f"h{n + 1}", over=n * 1e9) for n in range(1, 31, 2)]
     told = shown(result(*pairs))
-    assert [line.split("  ")[0] for line in told.splitlines() if " / " in line and " -> h" in line] == [
+    rates = told.partition("round trips")[0]
+    assert [line.split("  ")[0] for line in rates.splitlines() if " -> h" in line] == [
         "h1 -> h2", "h3 -> h4", "h5 -> h6", "h7 -> h8", "h9 -> h10",
     ]  # fmt: skip
     assert "the 5 slowest of 15 pairs; all are in --json" in told

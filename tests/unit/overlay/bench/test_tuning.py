@@ -10,7 +10,7 @@ from tests.golden.large_fleet import shown
 from tests.unit.cli.report.test_bench_text import pair, result
 
 from overweave.cli.report import bench_data, tuning_text
-from overweave.core.command import Result
+from overweave.core.command import Result, query
 from overweave.overlay.bench.advice import advice
 from overweave.overlay.bench.settings import candidates, left_alone
 from overweave.overlay.bench.trials import TURNS, Comparison, Trial, compare, trial_rounds
@@ -31,7 +31,7 @@ STEADY = (100, 101, 102, 103, 104, 105)
 
 
 def test_only_what_can_be_switched_is_tried_and_its_unit_knows_the_way_back():
-    answers = [Result(0, out, "") for out in (ETHTOOL, '[{"qdisc": "mq", "txqlen": 10}]', "")]
+    answers = [Result(query("true"), 0, out, "") for out in (ETHTOOL, '[{"qdisc": "mq", "txqlen": 10}]', "")]
     (offloads,), (queue,) = candidates({"a": parse_link("eth0", answers)}).values()
     assert offloads.command == "ethtool -K eth0 tx-checksum-ip-generic on gso on"
     assert (
