@@ -42,9 +42,11 @@ nav:
       - Why a pair is red: diagnosis.md
       - A packet, hop by hop: trace.md
       - All networks of a fleet: networks.md
+      - How fast it is, and tuning: bench.md
   - Fleet and store:
       - Inventories, made for you or there already: inventories.md
       - Hosts come and go: hosts.md
+      - Large fleets: growth.md
       - The store: store.md
       - Back up and restore the store: backup.md
       - When the store has lost its data: data-lost.md

@@ -7,9 +7,16 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
+from overweave.cli.report import text
 from overweave.core.errors import OverweaveError, Refused, Unreachable, UsageError
 from overweave.core.model import Fleet, Host
 from overweave.core.not_asked import unanswered
+from overweave.hosts import destroy, destroy_dead
+from overweave.inventory.hosts_option import parse_host
+from overweave.overlay.bench.untune import make_untuning
+from overweave.overlay.restarts import told_of_deleted
+from overweave.overlay.swarm_mode.staying import describe_staying
+from overweave.remote.steps import Plan
 
 from . import fleet
 from . import session as run
@@ -36,11 +43,6 @@ def destroy_overlay(
 
     Example: fab destroy-overlay -H host1,host2 --yes
     """
-    from overweave.cli.report import text
-    from overweave.hosts import destroy, destroy_dead
-    from overweave.overlay.restarts import told_of_deleted
-    from overweave.overlay.swarm_mode.staying import describe_staying
-
     progress = run.Progress()
     wanted = run.fleet_of(c, hosts["inventory"], progress, network=network)
     gone = [
@@ -64,6 +66,7 @@ def destroy_overlay(
         make = partial(destroy_dead.make_teardown, dead=gone)
         facts = destroy.look_at_overlay(session)
         plan = make(session, facts)
+        plan = Plan(make_untuning(session, session.fleet.names).stages + plan.stages)
         if not plan:
             text.console().print("nothing to do: nothing of Overweave is here")
             return
@@ -86,8 +89,6 @@ def destroy_overlay(
 
 def _dead_host(c: FleetContext, name: str, inventory: str | None, progress: run.Progress) -> Host:
     """Raises `Refused` if it answers: all that a deployment made would stay on it."""
-    from overweave.inventory.hosts_option import parse_host
-
     wanted, known = fleet.with_host(c.host_names, name, inventory, may_be_lab=not c.own_ssh_config)
     host = known or parse_host(name)
     progress(host.name, "does it answer by ssh?")
@@ -99,8 +100,6 @@ def _dead_host(c: FleetContext, name: str, inventory: str | None, progress: run.
 @contextlib.contextmanager
 def _advising_dead(wanted: Fleet, dead: Sequence[str]) -> Iterator[None]:
     """Advise one command for hosts that can't be reached, instead of one for each."""
-    from overweave.hosts.destroy import if_gone
-
     try:
         yield
     except OverweaveError as e:
@@ -109,7 +108,7 @@ def _advising_dead(wanted: Fleet, dead: Sequence[str]) -> Iterator[None]:
         if left and len(left) < len(wanted.names):
             e.also = [
                 *(line for line in e.also if not line.startswith("->")),
-                if_gone([*dead, *silent], left),
+                destroy.if_gone([*dead, *silent], left),
             ]
         raise
 

@@ -20,6 +20,7 @@ from overweave.hosts.change import Change
 from overweave.inventory.decode import decode_text
 from overweave.inventory.hosts_option import parse_host
 from overweave.inventory.yaml_text import lines_of
+from overweave.overlay.bench.untune import make_untuning, untune
 from overweave.overlay.restarts import told_of_deleted
 from overweave.remote.facts.parsing import ipv4
 from overweave.remote.steps import LeaveNetwork, Plan, RestartEngine
@@ -27,10 +28,9 @@ from overweave.remote.steps import LeaveNetwork, Plan, RestartEngine
 from . import fleet
 from . import session as run
 from .executor import FleetContext, cluster_task
-from .options import LOCKED_HOSTS, OptionGroup
+from .inventory_file import file_of
+from .options import GONE, LOCKED_HOSTS, OptionGroup
 from .overlay import end_with
-
-GONE = {"address": "the address that its engine advertised, if the other hosts don't know its name"}
 
 
 @cluster_task(
@@ -147,27 +147,32 @@ def remove_host(
         only_looks=dry_run,
     ) as session:
         order = among.names
+        untuning = Plan() if dead else make_untuning(session, [wanted_host.name])
         if dry_run:
             plan, _ = (
                 remove_dead.make_forget(session, wanted_host.name, known, address=address)
                 if dead
                 else remove.make_leave(session, wanted_host.name, disconnect=disconnect)
             )
+            plan = Plan(untuning.stages + plan.stages)
             run.show(text.plan(plan, order), data.plan(plan), json)
             return
 
         def before(plan: Plan) -> None:
+            plan = Plan(untuning.stages + plan.stages)
             if not plan:
                 return
             text.console(stderr=json == "-").print(text.plan(plan, order))
             run.confirm(_question(wanted_host.name, plan, dead=dead), yes=yes)
+            untune(session, untuning)
 
         result = (
             remove_dead.forget(session, wanted_host.name, known, before, address=address)
             if dead
             else remove.leave(session, wanted_host.name, before, disconnect=disconnect)
         )
-        file = fleet.file_of(c.host_names, hosts["inventory"], may_be_lab=not c.own_ssh_config)
+        result = replace(result, plan=Plan(untuning.stages + result.plan.stages))
+        file = file_of(c.host_names, hosts["inventory"], may_be_lab=not c.own_ssh_config)
         done = (
             f"{wanted_host.name} is out of the overlay"
             if result.plan

@@ -31,6 +31,8 @@ def question(plan: Plan) -> str:
     """What to ask before the engines of a plan restart; "" if no container of a user stops."""
     steps = [step for step in plan.steps if isinstance(step, RestartEngine | UpgradeEngine)]
     back = [f"{name} on {s.host}" for s in steps for name in s.stops if name not in s.deletes]
+    if len(back) > 30:
+        back[30:] = [f"and {len(back) - 30} more (--verbose shows all in the plan)"]
     parts = [f"Engines restart, and these containers with them: {', '.join(back)}."] if back else []
     return " ".join([*parts, *told_of_deleted(plan)])
 

@@ -123,7 +123,7 @@ def configure(
     steps: list[Step] = []
     if store_is_new:
         # A starting engine waits 60 s for a container whose network is gone (measured).
-        steps += [step for step in remove_anchors(facts, "its network is gone") if step.host == host.name]
+        steps += remove_anchors(replace(facts, hosts={host.name: host}), "its network is gone")
     step = restart(host.name, why, host.engine)
     if host.advertised not in ("", advertise.address):
         peers = {name: str(view.address) for name, view in facts.views.items() if name != host.name}
@@ -142,7 +142,7 @@ def store_config(facts: FleetFacts, advertise: Mapping[str, Advertise], host: st
         address=advertise[host].address,
         servers=[advertise[name].address for name in fleet.servers],
         server=host in fleet.servers,
-        strangers=any(_lacks_token(facts, host_facts) for host_facts in facts.hosts.values()),
+        strangers=facts.has_engine_without_token,
     )
 
 
@@ -247,12 +247,6 @@ def has_containers(host: HostFacts) -> bool:
 def carries_nothing(host: HostFacts) -> bool:
     """Whether it is certain that a host has no store, and no data of one."""
     return running(host) and store_agent.find_part(host) is None and not store_agent.has_data(host)
-
-
-def _lacks_token(facts: FleetFacts, host: HostFacts) -> bool:
-    """Whether an engine uses the store without its token. Access control would lock it out."""
-    token = facts.credentials.engine if facts.credentials else None
-    return uses_store(host) and host.credentials.running != token
 
 
 def _holds_other_secrets(facts: FleetFacts, host: HostFacts) -> bool:

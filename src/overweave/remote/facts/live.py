@@ -90,7 +90,7 @@ class Live:
         advertised = {name: self.facts.hosts[name].advertised for name in self.hosts}
         return {name: address for name, address in advertised.items() if address}
 
-    @property
+    @cached_property
     def carrying(self) -> tuple[str, ...]:
         """Hosts whose running engine has a cluster store, or is in a swarm."""
         return tuple(

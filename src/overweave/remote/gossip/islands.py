@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from functools import cached_property
 from ipaddress import IPv4Address
 
 from .messages import ALIVE, Member
@@ -17,7 +18,11 @@ class View:
     members: tuple[Member, ...]
 
     def sees(self, address: IPv4Address) -> bool:
-        return any(m.address == address and m.alive for m in self.members)
+        return int(address) in self._alive
+
+    @cached_property
+    def _alive(self) -> frozenset[int]:
+        return frozenset(int(m.address) for m in self.members if m.alive)
 
     def of(self, address: IPv4Address) -> Member | None:
         return next((m for m in self.members if m.address == address), None)
@@ -45,7 +50,7 @@ def islands(views: Mapping[str, View]) -> list[tuple[str, ...]]:
     group = {name: {name} for name in views}
     for a, view in views.items():
         for b, other in views.items():
-            if a < b and view.sees(other.address) and other.sees(view.address) and group[a] is not group[b]:
+            if a < b and group[a] is not group[b] and view.sees(other.address) and other.sees(view.address):
                 merged = group[a] | group[b]
                 for name in merged:
                     group[name] = merged
