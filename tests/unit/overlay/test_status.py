@@ -94,7 +94,7 @@ def test_a_swarm_that_is_whole_is_healthy():
     assert found.store == "swarm, leader host1, 3 of 3 nodes ready"
     assert found.islands == ()
     assert found.networks == (
-        "ingress 10.0.0.0/24 (swarm, id id of ingres)",
+        "ingress 10.240.0.0/24 (swarm, id id of ingres)",
         "overweave 10.211.0.0/16 (swarm, id id of overwe)",
     )
 
