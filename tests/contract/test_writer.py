@@ -162,9 +162,9 @@ def test_where_ssh_reaches_it_is_an_address(place):
 def test_a_connection_that_dies_under_a_command_is_told_with_it_and_then_as_gone(breakable):
     host, records = breakable
     with pytest.raises(ConnectionProblem) as caught:
-        host.do(change("sh", "-c", "kill -9 $PPID; sleep 60"))
+        host.do(change("sh", "-c", "kill -9 $(ps -o ppid= $PPID); sleep 60"))
     assert str(caught.value) == (
-        "host1: the ssh connection broke off during `sh -c 'kill -9 $PPID; sleep 60'`\n"
+        "host1: the ssh connection broke off during `sh -c 'kill -9 $(ps -o ppid= $PPID); sleep 60'`\n"
         "  -> run the same command again: it goes on from what it finds"
     )
     with pytest.raises(ConnectionProblem) as caught:

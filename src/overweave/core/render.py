@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
+from functools import cache, lru_cache
 from importlib import resources
 from typing import TYPE_CHECKING
 
@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     import jinja2
 
 
+@cache
 def script(name: str) -> str:
     """A script or style sheet from ``src/overweave/core/templates``, unchanged."""
     return (resources.files("overweave.core") / "templates" / name).read_text(encoding="utf-8")

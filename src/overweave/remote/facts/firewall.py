@@ -13,7 +13,7 @@ from .question import Question
 
 LIMIT = 1_400_000
 """How many bytes of rules are read of each kind. Rules after that are ignored. All answers of one round trip
-have to fit into `ssh.host.OUTPUT_LIMIT`."""
+have to fit into `ssh.exchange.OUTPUT_LIMIT`."""
 
 # Saving the rules of a variant that isn't in use would load its modules. So legacy is saved only if it has
 # tables, and nft only if the host's tools use it.

@@ -7,10 +7,10 @@ channels, because `Connection.run` polls: a command takes 3 ms instead of 13-58 
 from __future__ import annotations
 
 import logging
-import select
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, closing
+from dataclasses import replace
 
 import fabric
 import paramiko
@@ -30,21 +30,19 @@ from overweave.core.protocols import Engine, Record, Recorder, Stream, unrecorde
 
 from .connect import CONNECT_SECONDS, Connector
 from .docker_socket import NO_WAY, SOCKET, WAY_OR_END, dial_line
+from .exchange import KILLED, Check, Ended, EndlessOutput, exchange
 from .jump_hosts import JumpHosts
 from .local_port import local_port
 from .login_noise import AfterMark, before_mark, make_mark
 from .questions import Questions
 from .relays import INSTALL_PERL, NO_PERL, last_line, port_line
+from .runner import Runner
 from .sessions import Sessions
 from .sudo import WITH_PASSWORD, become_root
 from .transport import PROHIBITED, NotOpened, OrderedTransport
 
 ASK_SECONDS, DO_SECONDS = 60.0, 1800.0
 """The longest that a host may take for a question, and for a change, which may install packages."""
-CHUNK = 1 << 16
-OUTPUT_LIMIT = 8 << 20
-"""The most bytes of a command's output. No real answer is longer, and `parallel.WIDTH` of them must fit into
-the operator's memory at once."""
 
 # paramiko reports refused channels both in its log and by an exception, which is enough.
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
@@ -84,6 +82,7 @@ class SshHost:
         self._connect = connector.connect
         self._connection: fabric.Connection | None = None
         self._sessions = Sessions(host.name, self._connect)
+        self._runner = Runner(self._mark)
         self._forwards_ports = True
         self._engine = engine_over(self._dial_engine, host, record)
         self._dialed: list[paramiko.Channel] = []
@@ -239,12 +238,7 @@ class SshHost:
 
     def _session(self, line: str, shown: str, *, password: Secret | None = None) -> paramiko.Channel:
         """Let the login shell run a line. ``password`` is for the sudo at its beginning."""
-        try:
-            encoded = line.encode()
-        except UnicodeEncodeError as e:
-            raise CommandFailed(shown, 126, "it is no text", host=self._host.name) from e
-        if b"\0" in encoded:
-            raise CommandFailed(shown, 126, "no program takes a NUL", host=self._host.name)
+        encoded = self._encode(line, shown)
         channel = None
         try:
             channel = self._sessions.open(self._connected().transport, CONNECT_SECONDS)
@@ -262,6 +256,15 @@ class SshHost:
                 hint="is the host up? Then run the same command again: it goes on from what it finds",
             ) from e
         return channel
+
+    def _encode(self, line: str, shown: str) -> bytes:
+        try:
+            encoded = line.encode()
+        except UnicodeEncodeError as e:
+            raise CommandFailed(shown, 126, "it is no text", host=self._host.name) from e
+        if b"\0" in encoded:
+            raise CommandFailed(shown, 126, "no program takes a NUL", host=self._host.name)
+        return encoded
 
     def _dial_engine(self) -> Stream:
         mark = Command(("printf", MARKED, self._mark)).shell()
@@ -307,47 +310,44 @@ class SshHost:
         return result
 
     def _exchange(self, command: Command, *, as_user: bool, seconds: float) -> Result:
-        channel = self._execute(command, as_user=as_user)
-        out, err = bytearray(), bytearray()
         end = time.monotonic() + seconds
+
+        def check() -> None:
+            self._cancel.check()
+            if time.monotonic() > end:
+                raise self._stuck(command, seconds)
+
         try:
-            stdin = command.stdin_bytes()
-            while not (channel.closed or (channel.eof_received and _drained(channel))):
-                if stdin and channel.send_ready():
-                    stdin = stdin[channel.send(stdin[:CHUNK]) :]
-                    if stdin:
-                        continue
-                if not stdin and not channel.eof_sent:
-                    channel.shutdown_write()
-                # The channel's descriptor becomes readable for both streams, and at the end.
-                select.select([channel], [], [], 0.2)
-                self._cancel.check()
-                if time.monotonic() > end:
-                    raise self._stuck(command, seconds)
-                while channel.recv_ready():
-                    out += channel.recv(CHUNK)
-                while channel.recv_stderr_ready():
-                    err += channel.recv_stderr(CHUNK)
-                if len(out) + len(err) > OUTPUT_LIMIT:
-                    raise CommandFailed(str(command), 0, "its output has no end", host=self._host.name)
-            while chunk := channel.recv(CHUNK):
-                out += chunk
-            while chunk := channel.recv_stderr(CHUNK):
-                err += chunk
-            status = channel.recv_exit_status()
+            ended = self._by_runner(command, check, as_user=as_user)
+            ended = ended or self._by_session(command, check, as_user=as_user)
+        except EndlessOutput:
+            raise CommandFailed(str(command), 0, "its output has no end", host=self._host.name) from None
         except (paramiko.SSHException, EOFError, OSError) as e:
             raise self._broke_off(command) from e
-        finally:
-            channel.close()
-        if status < 0 and not channel.get_transport().is_active():
-            raise self._broke_off(command)
-        if status < 0:
-            # sshd reports a signal instead of an exit code.
+        if ended.status == KILLED:
             raise CommandFailed(str(command), 128, "killed by a signal", host=self._host.name)
-        noise, answer = before_mark(bytes(out), self._mark)
+        out, err = (said.decode(errors="replace") for said in (ended.out, ended.err))
+        return Result(command, ended.status, out, err)
+
+    def _by_runner(self, command: Command, check: Check, *, as_user: bool) -> Ended | None:
+        whole = command if as_user else Command((*self._sudo, *command.words))
+        shown = str(whole)
+        self._encode("".join(whole.words), shown)
+        password = f"{self._password.reveal()}\n" if self._password and not as_user else ""
+        stdin = password.encode() + command.stdin_bytes()
+        return self._runner.run(whole.words, stdin, lambda line: self._session(line, shown), check)
+
+    def _by_session(self, command: Command, check: Check, *, as_user: bool) -> Ended:
+        with closing(self._execute(command, as_user=as_user)) as channel:
+            ended = exchange(channel, command.stdin_bytes(), check)
+        if ended.status == KILLED:
+            if not channel.get_transport().is_active():
+                raise self._broke_off(command)
+            return ended
+        noise, answer = before_mark(ended.out, self._mark)
         if answer is None:
-            raise self._odd_shell(noise + bytes(err))
-        return Result(command, status, answer.decode(errors="replace"), err.decode(errors="replace"))
+            raise self._odd_shell(noise + ended.err)
+        return replace(ended, out=answer)
 
     def _stuck(self, command: Command, seconds: float) -> ConnectionProblem:
         return ConnectionProblem(
@@ -398,7 +398,3 @@ class SshHost:
             raise
         if self._sudo == WITH_PASSWORD:
             self._password = self._given_password
-
-
-def _drained(channel: paramiko.Channel) -> bool:
-    return not channel.recv_ready() and not channel.recv_stderr_ready()

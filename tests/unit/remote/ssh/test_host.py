@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import sys
 import threading
@@ -11,10 +12,12 @@ import fabric
 import pytest
 from tests.unit.remote.ssh.servers import Sshd, running
 
-from overweave.core.command import query
+from overweave.core.command import change, change_script, query
 from overweave.core.errors import (
+    CommandFailed,
     ConnectionProblem,
     HostKeyProblem,
+    Interrupted,
     NoWayToPorts,
     OverweaveError,
     Unreachable,
@@ -56,7 +59,7 @@ def ssh(tmp_path):
     """Makes a host of a server. It knows the keys of the ``known`` servers. ``settings`` are those of ssh."""
     jump_hosts = JumpHosts()
 
-    def make(server, *, known, settings="", name="host1", engine_over=lambda *_: None):
+    def make(server, *, known, settings="", name="host1", engine_over=lambda *_: None, cancel=None):
         known_hosts, ssh_config = tmp_path / "known_hosts", tmp_path / f"{name}.config"
         known_hosts.write_text("".join(server.known_hosts for server in known))
         ssh_config.write_text(f"{settings}\nHost *\n  User root\n  HostName 127.0.0.1\n")
@@ -66,7 +69,7 @@ def ssh(tmp_path):
         return SshHost(
             Host(name, Access(name, port=server.port, known_hosts=known_hosts)),
             config,
-            cancel=AtOnce(),
+            cancel=cancel or AtOnce(),
             engine_over=engine_over,
             jump_hosts=jump_hosts,
         )
@@ -122,6 +125,69 @@ def bare(tmp_path):
     folder.mkdir()
     (folder / "echo").symlink_to("/bin/echo")
     return folder
+
+
+@pytest.fixture(params=["with Perl", "without Perl"])
+def any_host(request, ssh, bare):
+    for name in ("sh", "cat", "yes"):
+        (bare / name).symlink_to(f"/bin/{name}")
+    server = Sshd(programs=bare if request.param == "without Perl" else None)
+    with running(server), connected(ssh(server, known=[server])) as host:
+        yield host
+
+
+def test_words_input_and_both_outputs_arrive_as_they_are(any_host):
+    text = "ü\0\n" * 100_000
+    result = any_host.do(change_script('cat; printf "%s|" "$@" >&2', "", "ü '\n", "", stdin=text.encode()))
+    assert (result.stdout, result.stderr) == (text, "|ü '\n||")
+
+
+@pytest.mark.parametrize(
+    ("words", "status", "said"),
+    [
+        (("sh", "-c", "echo why; exit 255"), 255, "why"),
+        (("no-such-program",), 127, "not found"),
+        (("/",), 126, "denied"),
+        (("echo", "a\0b"), 126, "no program takes a NUL"),
+        (("yes",), 0, "its output has no end"),
+    ],
+)
+def test_a_command_that_fails_does_not_harm_the_next(any_host, words, status, said):
+    with pytest.raises(CommandFailed, match=said) as caught:
+        any_host.do(change(*words))
+    assert caught.value.status == status
+    assert any_host.do(change("echo", "next")).stdout == "next\n"
+
+
+PARENT = change_script("echo $PPID")
+
+
+def test_commands_share_a_session_even_if_one_kills_its_group(ssh):
+    server = Sshd(sessions=1)
+    with running(server), connected(ssh(server, known=[server])) as host:
+        parent = host.do(PARENT).stdout
+        assert host.do(change("cat", f"/proc/{int(parent)}/comm")).stdout == "overweave-run\n"
+        with pytest.raises(CommandFailed, match="killed by a signal"):
+            host.do(change_script('kill -TERM "-$$"'))
+        assert host.do(PARENT).stdout == parent
+
+
+def test_a_command_does_not_wait_for_that_of_another_thread(any_host, tmp_path):
+    os.mkfifo(pipe := tmp_path / "pipe")
+    commands = [change("cat", str(pipe)), change_script('echo met > "$1"', str(pipe))]
+    results = each(commands, any_host.do, cancel=Cancel()).all()
+    assert [result.stdout for result in results.values()] == ["met\n", ""]
+
+
+def test_the_answer_of_an_interrupted_command_is_not_that_of_the_next(ssh):
+    server, cancel = Sshd(), Cancel()
+    with running(server), connected(ssh(server, known=[server], cancel=cancel)) as host:
+        host.do(PARENT)
+        cancel.set()
+        with pytest.raises(Interrupted):
+            host.do(change("echo", "late"))
+        cancel.lift()
+        assert host.do(change("echo", "next")).stdout == "next\n"
 
 
 def test_ports_that_nothing_leads_to_are_told_by_the_setting_and_the_remedy(ssh, echo, bare):

@@ -1,0 +1,61 @@
+"""Gives a command its input and collects its output, in a session of its own."""
+
+from __future__ import annotations
+
+import select
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import paramiko
+
+CHUNK = 1 << 16
+TICK_SECONDS = 0.2
+OUTPUT_LIMIT = 8 << 20
+"""The most bytes of a command's output. No real answer is longer, and `parallel.WIDTH` of them must fit into
+the operator's memory at once."""
+KILLED = -1
+"""The status of a command that has no exit code."""
+
+Check = Callable[[], None]
+"""Called several times a second during a wait. It ends the wait by raising."""
+
+
+class EndlessOutput(Exception):
+    """A command prints more than `OUTPUT_LIMIT`."""
+
+
+@dataclass(frozen=True)
+class Ended:
+    status: int
+    out: bytes
+    err: bytes
+
+
+def exchange(channel: paramiko.Channel, stdin: bytes, check: Check) -> Ended:
+    """Wait for the end of a channel's command. Raises `EndlessOutput`, and the errors of paramiko."""
+    out, err = bytearray(), bytearray()
+    while not (channel.closed or (channel.eof_received and _drained(channel))):
+        if stdin and channel.send_ready():
+            stdin = stdin[channel.send(stdin[:CHUNK]) :]
+            if stdin:
+                continue
+        if not stdin and not channel.eof_sent:
+            channel.shutdown_write()
+        # The channel's descriptor becomes readable for both streams, and at the end.
+        select.select([channel], [], [], TICK_SECONDS)
+        check()
+        while channel.recv_ready():
+            out += channel.recv(CHUNK)
+        while channel.recv_stderr_ready():
+            err += channel.recv_stderr(CHUNK)
+        if len(out) + len(err) > OUTPUT_LIMIT:
+            raise EndlessOutput
+    while chunk := channel.recv(CHUNK):
+        out += chunk
+    while chunk := channel.recv_stderr(CHUNK):
+        err += chunk
+    return Ended(channel.recv_exit_status(), bytes(out), bytes(err))
+
+
+def _drained(channel: paramiko.Channel) -> bool:
+    return not channel.recv_ready() and not channel.recv_stderr_ready()

@@ -1,0 +1,112 @@
+"""Runs commands through one program that stays on a host for the length of the connection.
+
+A session for each command takes three round trips and a login shell. This takes one round trip:
+docs/decisions/0017-one-session-for-commands.md.
+"""
+
+from __future__ import annotations
+
+import struct
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+import paramiko
+
+from overweave.core.command import Command
+from overweave.core.render import script
+
+from .exchange import CHUNK, KILLED, OUTPUT_LIMIT, TICK_SECONDS, Check, Ended, EndlessOutput
+from .login_noise import NOISE_LIMIT, before_mark
+from .relays import PERL
+
+REQUEST, ANSWER = struct.Struct("!II"), struct.Struct("!III")
+"""The heads of messages: see templates/run-commands.pl."""
+
+OpenSession = Callable[[str], paramiko.Channel]
+"""Lets the login shell run a line."""
+
+
+class Runner:
+    """Any thread may use it. The first command starts the program."""
+
+    def __init__(self, mark: str) -> None:
+        self._mark = mark
+        self._channel: paramiko.Channel | None = None
+        self._busy = threading.Lock()
+        self._possible = True
+
+    def run(self, words: Sequence[str], stdin: bytes, session: OpenSession, check: Check) -> Ended | None:
+        """None if the command was not started, because another one runs, or the host can't run the program.
+
+        Raises `EndlessOutput`, the errors of paramiko, and those of ``session`` and ``check``.
+        """
+        if not self._possible or not self._busy.acquire(blocking=False):
+            return None
+        try:
+            channel = self._ready(session, check)
+            return _run(channel, words, stdin, check) if channel else None
+        except BaseException:
+            # Its answer may still come, and must not be taken for that of the next command.
+            self._close()
+            raise
+        finally:
+            self._busy.release()
+
+    def _ready(self, session: OpenSession, check: Check) -> paramiko.Channel | None:
+        channel = self._channel
+        # What has come between two commands is no answer. A job of the login shell may have printed it.
+        if channel and not (channel.closed or channel.eof_received or channel.recv_ready()):
+            return channel
+        self._close()
+        program = Command((PERL, "-e", script("run-commands.pl"), self._mark, str(OUTPUT_LIMIT)))
+        self._channel = channel = session(f"exec {program.shell()}")
+        channel.settimeout(TICK_SECONDS)
+        said = b""
+        while len(said) <= NOISE_LIMIT and (chunk := _receive(channel, CHUNK, check)):
+            said += chunk
+            if before_mark(said, self._mark)[1] is not None:
+                return channel
+            if self._mark.rstrip("\\").encode() in said and said.endswith(b"\n"):
+                # A shell that quotes in another way has changed the mark, and so the program, too.
+                break
+        self._possible = False
+        self._close()
+        return None
+
+    def _close(self) -> None:
+        channel, self._channel = self._channel, None
+        if channel:
+            with suppress(paramiko.SSHException, EOFError, OSError):
+                channel.close()
+
+
+def _run(channel: paramiko.Channel, words: Sequence[str], stdin: bytes, check: Check) -> Ended:
+    joined = "".join(f"{word}\0" for word in words).encode()
+    request, sent = REQUEST.pack(len(joined), len(stdin)) + joined + stdin, 0
+    while sent < len(request):
+        try:
+            sent += channel.send(request[sent : sent + CHUNK])
+        except TimeoutError:
+            check()
+    status, out, err = ANSWER.unpack(_take(channel, ANSWER.size, check))
+    if out + err > OUTPUT_LIMIT:
+        raise EndlessOutput
+    code, signal = divmod(status, 256)
+    return Ended(KILLED if signal else code, _take(channel, out, check), _take(channel, err, check))
+
+
+def _take(channel: paramiko.Channel, size: int, check: Check) -> bytes:
+    data = bytearray()
+    while len(data) < size:
+        if not (chunk := _receive(channel, size - len(data), check)):
+            raise EOFError("the session ended before its answer")
+        data += chunk
+    return bytes(data)
+
+
+def _receive(channel: paramiko.Channel, size: int, check: Check) -> bytes:
+    while True:
+        check()
+        with suppress(TimeoutError):
+            return channel.recv(size)
