@@ -4,7 +4,6 @@ socket."""
 from __future__ import annotations
 
 import random
-import socket
 
 import fabric
 
@@ -88,7 +87,7 @@ class Connector:
                     raise connection_problem(e, connection, name, connection.connect_timeout) from e
             # Random pauses, so that connections that were dropped together don't come back together.
             self._cancel.pause(PAUSE_SECONDS * attempt * random.uniform(0.5, 1.5))  # noqa: S311
-        _tune(connection)
+        connection.transport.watch()
 
 
 def connection_to(host: Host, config: fabric.Config) -> fabric.Connection:
@@ -137,11 +136,3 @@ def agent_of(connection: fabric.Connection) -> Agent:
         only=settings.get("identitiesonly") == "yes",
         address=settings.get("identityagent", USUAL),
     )
-
-
-def _tune(connection: fabric.Connection) -> None:
-    """Make an open connection fast, and let it notice when its host is gone."""
-    connection.transport.watch()
-    if isinstance(sock := connection.transport.sock.beneath, socket.socket):
-        # paramiko leaves Nagle's algorithm on: 50 ms a command, against 5 ms without it (measured).
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -46,6 +46,9 @@ class OrderedTransport(paramiko.Transport):
     silence_seconds = SILENCE_SECONDS
 
     def __init__(self, sock: Any, *args: Any, **options: Any) -> None:
+        if isinstance(sock, socket.socket) and sock.family != socket.AF_UNIX:
+            # paramiko leaves Nagle's algorithm on, which holds the second of two messages back for 40 ms.
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._watched = Watched(sock, self.silence_seconds)
         self._opening = threading.local()
         self._not_opened: dict[int, NotOpened] = {}
