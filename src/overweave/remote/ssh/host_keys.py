@@ -8,16 +8,21 @@ from __future__ import annotations
 import contextlib
 import os
 import shlex
+import threading
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from pathlib import Path
 
 import fabric
 import paramiko
+from paramiko.hostkeys import HostKeyEntry
 
 from overweave.core.errors import HostKeyProblem
 
 from .connection import Connection
 from .settings import known_hosts_files
+
+_READING = threading.Lock()
 
 
 def fingerprint(key: paramiko.PKey) -> str:
@@ -72,7 +77,7 @@ def trust(connection: Connection, chosen: Sequence[Path], *, accept_new: bool, o
     known = connection.client.get_host_keys()
     for path in files:
         try:
-            known.load(str(path))
+            known._entries += _entries(path)
         except OSError as e:
             # As with ssh, one of several may be missing.
             only_chosen = [path] == [*chosen] and not on_the_way
@@ -89,6 +94,23 @@ def trust(connection: Connection, chosen: Sequence[Path], *, accept_new: bool, o
             known[server_name(connection)] = dict(keys)
     policy = AcceptNew(files[0], alias) if accept_new else RefuseUnknown()
     connection.client.set_missing_host_key_policy(policy)
+
+
+def _entries(path: Path) -> tuple[HostKeyEntry, ...]:
+    """The keys in a file. All hosts ask at once, and only the first one parses them."""
+    with _READING:
+        return _parse(path.read_text(errors="replace"))
+
+
+@lru_cache(maxsize=8)
+def _parse(text: str) -> tuple[HostKeyEntry, ...]:
+    """As `paramiko.HostKeys.load`, which also compares each line with all lines before it."""
+    entries = []
+    for line in map(str.strip, text.split("\n")):
+        with contextlib.suppress(paramiko.SSHException):
+            if line and not line.startswith("#") and (entry := HostKeyEntry.from_line(line)):
+                entries.append(entry)
+    return tuple(entries)
 
 
 def commands_to_forget_key(connection: Connection) -> Iterator[str]:
