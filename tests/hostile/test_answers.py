@@ -64,7 +64,7 @@ def says(*bodies):
     left = list(bodies)
 
     def answer(line):
-        if line.startswith("GET /version"):
+        if line.startswith(("GET /_ping", "GET /version")):
             yield reply(b'{"ApiVersion": "1.41"}')
         else:
             yield left.pop(0) if len(left) > 1 else left[0]
@@ -135,7 +135,7 @@ def test_garbage_instead_of_a_version(body):
 
 def endless(head, piece):
     def answer(line):
-        if line.startswith("GET /version"):
+        if line.startswith(("GET /_ping", "GET /version")):
             yield reply(b'{"ApiVersion": "1.41"}')
             return
         yield head

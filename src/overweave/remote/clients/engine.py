@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
@@ -41,6 +42,11 @@ class _Client(StreamSession, docker.APIClient):  # type: ignore[misc]
 
     def __init__(self, adapter: StreamAdapter) -> None:
         super().__init__(adapter, base_url=f"tcp://{NOWHERE}:2375", version="auto", timeout=SECONDS)
+
+    def _retrieve_server_version(self) -> Json:
+        """The SDK asks /version, for which the engine starts programs. Since 1.13 a ping tells it, too."""
+        version = self._get(self._url("/_ping", versioned_api=False)).headers.get("Api-Version", "")
+        return version if re.fullmatch(r"1\.[0-9]{2}", version) else super()._retrieve_server_version()
 
     def _get(self, url: str, **kwargs: Any) -> Any:
         # The engine has the answer to a read ready.

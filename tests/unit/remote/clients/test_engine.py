@@ -23,7 +23,7 @@ class Engine:
 
     def __call__(self, line):
         method, path, _ = line.split()
-        if path == "/version":
+        if path in ("/_ping", "/version"):
             return [reply(json.dumps({"ApiVersion": self._version}).encode())]
         self.asked.append(f"{method} {path.partition('/containers')[2]}")
         return [reply(b"{}")]
@@ -42,6 +42,12 @@ def test_a_container_is_ended_as_its_engine_can(version, asked):
     engine = Engine(version)
     EngineApi(Server(engine), HOST).end_container("probe")
     assert engine.asked == asked
+
+
+def test_an_engine_whose_ping_tells_its_version_is_not_asked_again():
+    server = Server(lambda line: [reply(b"{}", "200 OK\r\nApi-Version: 1.51")])
+    EngineApi(server, HOST).info()
+    assert server.requests == ["GET /_ping HTTP/1.1", "GET /v1.51/info HTTP/1.1"]
 
 
 @pytest.fixture

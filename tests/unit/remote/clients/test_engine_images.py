@@ -69,7 +69,7 @@ class Engine(http.server.BaseHTTPRequestHandler):
         return tarfile.open(fileobj=io.BytesIO(text))
 
     def do_GET(self):
-        if self.path == "/version" or self.path.endswith("/version"):
+        if self.path == "/_ping" or self.path.endswith("/version"):
             self.reply({"ApiVersion": "1.41", "Arch": "arm64"})
         else:
             assert urlsplit(self.path).path == "/v1.41/images/json"
