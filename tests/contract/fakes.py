@@ -218,9 +218,6 @@ class FakeEngine(SwarmPart):
     def hang_up(self):
         self._stale = False
 
-    def prepare(self):
-        pass
-
     @contextmanager
     def _call(self, doing):
         with self._lock:

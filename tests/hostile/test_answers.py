@@ -224,9 +224,6 @@ class Told:
     def __init__(self, told):
         self.info, self.containers, self.images, self.volumes, self.networks = (lambda t=t: t for t in told)
 
-    def prepare(self):
-        pass
-
 
 def facts_or_error(told, its_engine):
     reader = Asked(told)

@@ -121,6 +121,14 @@ def each(
     return Outcome(values, errors)
 
 
+def meanwhile(work: Callable[[], V]) -> Callable[[], V]:
+    """Begin ``work`` in another thread. The result waits for its value, or raises its error.
+
+    Only for work that changes nothing: if the caller fails, nobody waits for it.
+    """
+    return _start([work], lambda do: do(), 1)[work].result
+
+
 def _start(items: Sequence[K], work: Callable[[K], V], width: int) -> dict[K, Future[V]]:
     """Like `ThreadPoolExecutor`, but with daemon threads: Python waits for an executor's threads when it
     exits, however long they take."""

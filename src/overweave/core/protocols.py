@@ -74,10 +74,6 @@ class Stream(Protocol):
 class EngineReader(Protocol):
     """The read-only half of the engine API. Objects have the form that the engine documents."""
 
-    def prepare(self) -> None:
-        """Start to connect without waiting, so that the next call is quick. If it fails, that call raises the
-        error."""
-
     def version(self) -> Json: ...
 
     def info(self) -> Json: ...

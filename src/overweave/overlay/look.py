@@ -16,9 +16,9 @@ from overweave.core.errors import (
     StoreError,
 )
 from overweave.core.model import AUTO, CONSUL, ETCD
-from overweave.core.parallel import Outcome, each
+from overweave.core.parallel import Outcome, each, meanwhile
 from overweave.core.protocols import Clock
-from overweave.core.store_protocols import EtcdStore
+from overweave.core.store_protocols import ClusterStore, EtcdStore
 from overweave.core.waiting import wait_until
 from overweave.overlay.cluster_store import agent as store_agent
 from overweave.overlay.cluster_store import placement
@@ -202,9 +202,10 @@ def _look_at_cluster(session: Session, hosts: Mapping[str, HostFacts]) -> FleetF
     has_credentials = any(host.credentials.known for host in hosts.values())
 
     def ask() -> FleetFacts:
+        store = meanwhile(lambda: _look_at_store(session))
         answers = each(gossip, lambda name: view(session.hosts[name], gossip[name]), cancel=session.cancel)
         views = {name: answer for name, answer in answers.all().items() if answer is not None}
-        return replace(facts, store=_look_at_store(session), views=views)
+        return replace(facts, store=store(), views=views)
 
     def is_complete(answer: FleetFacts) -> bool:
         store = answer.store
@@ -229,7 +230,7 @@ def _look_at_store(session: Session) -> StoreFacts | None:
     tokens = (credentials.agent, credentials.engine) if credentials else ()
     try:
         keys = store.keys(store_records.ROOT)
-        admits = all(session.store().admits(token) for token in tokens)
+        admits = all(cast(ClusterStore, store).admits(token) for token in tokens)
         members = etcd_facts.members(cast(EtcdStore, store)) if session.fleet.store.in_etcd else ()
     except StoreError as e:
         if any(words in e.message for words in UNKNOWN_TOKEN):

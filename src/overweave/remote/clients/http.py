@@ -116,12 +116,6 @@ class _Pool(urllib3.HTTPConnectionPool):
     def fresh(self) -> _Pool:
         return _Pool(self._open_stream, self._seconds)
 
-    def prepare(self) -> None:
-        connection = self._get_conn()
-        if connection.sock is None:
-            connection.connect()
-        self._put_conn(connection)
-
     def _new_conn(self) -> Any:
         return _Connection(self._open_stream, self._seconds)
 
@@ -166,10 +160,6 @@ class StreamAdapter(requests.adapters.HTTPAdapter):
 
     def request_url(self, request: requests.PreparedRequest, proxies: Any) -> str:
         return str(request.path_url)
-
-    def prepare(self) -> None:
-        """Open a stream for the next request, unless one is open. Raises what ``open_stream`` raises."""
-        self.pool.prepare()
 
     def hang_up(self) -> None:
         """Close all open connections. The next request opens a new one."""

@@ -183,31 +183,33 @@ DOCKERD = Question(DOCKERD_QUERIES, parse_dockerd)
 
 def look_at_engine(engine: EngineReader, dockerd: Dockerd | Absent) -> Engine | Absent:
     """Ask the engine for its state. `Absent` if Docker is not installed."""
-    if isinstance(dockerd, Absent):
-        return dockerd
-    version, stores = dockerd.version, dockerd.stores
+    return dockerd if isinstance(dockerd, Absent) else with_program(ask_engine(engine), dockerd)
+
+
+def with_program(engine: Engine, dockerd: Dockerd) -> Engine:
+    """The engine with what only its program tells."""
+    return replace(
+        engine,
+        version=engine.version or dockerd.version,
+        speaks_consul="consul" in dockerd.stores,
+        speaks_etcd="etcd" in dockerd.stores,
+    )
+
+
+def ask_engine(engine: EngineReader) -> Engine:
+    """What the engine itself says. `with_program` completes it."""
     try:
         info = engine.info()
     except EngineError as e:
         nothing: frozenset[str] = frozenset()
         return Engine(
-            False,
-            version,
-            "consul" in stores,
-            e.message,
-            (),
-            nothing,
-            nothing,
-            (),
-            speaks_etcd="etcd" in stores,
-            hangs=isinstance(e, EngineSilent),
+            False, "", False, e.message, (), nothing, nothing, (), hangs=isinstance(e, EngineSilent)
         )
     containers, images = engine.containers(), parse_images(engine.images())
     return Engine(
         running=True,
-        version=text(info.get("ServerVersion") or version),
-        speaks_consul="consul" in stores,
-        speaks_etcd="etcd" in stores,
+        version=text(info.get("ServerVersion") or ""),
+        speaks_consul=False,
         reason="",
         containers=tuple(_container(c, engine, images) for c in containers),
         images=frozenset(images),

@@ -8,6 +8,7 @@ from posixpath import basename
 
 from overweave.core.command import query_script
 from overweave.core.errors import OverweaveError
+from overweave.core.parallel import meanwhile
 from overweave.core.printable import one_line
 from overweave.core.protocols import Reader
 from overweave.remote.facts.store import backup_timer
@@ -45,7 +46,7 @@ from .interfaces import Interfaces
 from .known import Known
 from .parsing import NONSENSE, ipv4
 from .peers import Peers
-from .question import Question, ask_all
+from .question import Answers, Question, ask_all
 from .tunnel import TunnelFacts
 
 STORE_CONFIG = Question(
@@ -131,11 +132,8 @@ class HostFacts:
         return ipv4(address_or_interface)
 
 
-def look_at_host(reader: Reader) -> HostFacts:
-    """Raises `ConnectionProblem` if the host can't be reached."""
-    # Connecting to the engine takes about as long as the commands, because a program of Docker has to start.
-    reader.engine.prepare()
-    answers = ask_all(
+def _ask(reader: Reader) -> Answers:
+    return ask_all(
         reader,
         docker_unit.QUESTION,
         identity.QUESTION,
@@ -157,15 +155,37 @@ def look_at_host(reader: Reader) -> HostFacts:
         peers.QUESTION,
         tunnel.QUESTION,
     )
+
+
+def _look(reader: Reader) -> tuple[Answers, Engine | Absent]:
+    """Ask the host and its engine at the same time. If the engine started just then, as when our call wakes
+    it through docker.socket, the one that was too early is asked again."""
+    of_engine = meanwhile(lambda: engine.ask_engine(reader.engine))
+    answers = _ask(reader)
+    unit, dockerd = answers[docker_unit.QUESTION], answers[engine.DOCKERD]
+    if isinstance(dockerd, Absent):
+        return answers, dockerd
+    found = of_engine()
+    if isinstance(unit, Unit):
+        if found.running and not unit.active:
+            answers = _ask(reader)
+        elif unit.active and not (found.running or found.hangs):
+            return answers, engine.look_at_engine(reader.engine, dockerd)
+    return answers, engine.with_program(found, dockerd)
+
+
+def look_at_host(reader: Reader) -> HostFacts:
+    """Raises `ConnectionProblem` if the host can't be reached."""
     name = reader.host.name
     try:
+        answers, its_engine = _look(reader)
         return HostFacts(
             name=name,
             reached_at=reader.reached_at,
             identity=answers[identity.QUESTION],
             unit=docker_unit.confirm_stray_threads(answers[docker_unit.QUESTION], reader),
             interfaces=answers[interfaces.QUESTION],
-            engine=engine.with_stores(engine.look_at_engine(reader.engine, answers[engine.DOCKERD]), reader),
+            engine=engine.with_stores(its_engine, reader),
             daemon_json=answers[engine.DAEMON_JSON],
             before=answers[record.QUESTION],
             drop_in_folder=answers[DROP_IN_FOLDER],

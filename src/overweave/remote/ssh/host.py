@@ -54,7 +54,7 @@ EngineOver = Callable[[Callable[[], Stream], Host, Recorder], Engine]
 
 
 class SshHost:
-    """A `Writer` over ssh. Only one thread may use it at a time.
+    """A `Writer` over ssh. Commands, streams and calls to the engine may run at the same time.
 
     The ``jump_hosts`` belong to the caller, who closes them after the hosts.
     """

@@ -34,9 +34,6 @@ class Told:
     def __init__(self, said):
         self._said = said
 
-    def prepare(self):
-        pass
-
     def __getattr__(self, call):
         def answer(*arguments):
             if self._said is None:

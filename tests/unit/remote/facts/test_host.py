@@ -48,6 +48,12 @@ class Asked:
         return tuple(answers(queries, {"libkv/store": "etcd\n"} if queries == (BUILT_WITH,) else self._told))
 
 
+def test_a_host_whose_engine_woke_up_meanwhile_is_asked_again():
+    reader = Asked(TOLD | {"-p LoadState": SHOWN.replace("ActiveState=active", "ActiveState=inactive")})
+    assert look_at_host(reader).engine.running
+    assert reader.round_trips == 2
+
+
 def test_all_facts_come_in_one_round_trip():
     reader = Asked(TOLD)
     facts = look_at_host(reader)
