@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping
+from functools import partial
 from ipaddress import IPv4Address
 
-from overweave.core.errors import ConnectionProblem, GossipError, NoWayToPorts, OverweaveError
+from overweave.core.errors import (
+    ConnectionProblem,
+    DeadlineExceeded,
+    GossipError,
+    NoWayToPorts,
+    OverweaveError,
+)
 from overweave.core.parallel import each
 from overweave.core.protocols import Reader
 from overweave.core.waiting import wait_until
@@ -18,6 +26,8 @@ from overweave.remote.steps import TellLeft
 from .world import World
 
 GOSSIP_SECONDS = 45.0
+HEARTBEAT_SECONDS = 2.0
+"""An engine of a small fleet begins to gossip at most so long after it has registered."""
 
 
 def view(reader: Reader, address: str) -> View | None:
@@ -55,6 +65,7 @@ def join_gossip(addresses: Mapping[str, str], world: World) -> list[tuple[str, .
         missing = unseen(views)
         if silent:
             state = f"no gossip from {', '.join(silent)}"
+            _await_first_words({name: addresses[name] for name in silent}, world)
             return False
         if not missing:
             return True
@@ -79,6 +90,15 @@ def join_gossip(addresses: Mapping[str, str], world: World) -> list[tuple[str, .
             e.hint = "open TCP and UDP 7946 between all hosts, in both directions"
         raise
     return found
+
+
+def _await_first_words(addresses: Mapping[str, str], world: World) -> None:
+    """Give silent engines a heartbeat's time. One closed port is cheap to ask often; all views are not."""
+    end = world.clock.monotonic() + HEARTBEAT_SECONDS
+    with contextlib.suppress(DeadlineExceeded):
+        for name, address in addresses.items():
+            ask, left = partial(view, world.writers[name], address), end - world.clock.monotonic()
+            wait_until(ask, what="", seconds=left, clock=world.clock, longest=0.1)
 
 
 def await_forgotten(address: str, peers: Mapping[str, str], world: World) -> None:

@@ -75,7 +75,8 @@ def _registered(step: PassGate, world: World) -> None:
         return not missing
 
     try:
-        wait_until(all_there, what="", seconds=REGISTERED_SECONDS, clock=world.clock)
+        # All hosts wait for it, and asking takes 3 ms.
+        wait_until(all_there, what="", seconds=REGISTERED_SECONDS, clock=world.clock, longest=0.2)
     except DeadlineExceeded as e:
         who = ", ".join(missing)
         e.message = f"{who}: the engine is not registered in the store after {REGISTERED_SECONDS:g} s"

@@ -38,6 +38,7 @@ def admit(credentials: Credentials, world: World) -> None:
         seconds=SECONDS,
         clock=world.clock,
         hint=f"see `{world.logs}` on its host",
+        longest=0.1,
     )
     world.consul().grant(agent, AGENT_RULES, credentials.agent)
     world.consul().grant(engine, ENGINE_RULES, credentials.engine)

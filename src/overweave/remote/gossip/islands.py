@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from functools import cached_property
 from ipaddress import IPv4Address
 
 from .messages import ALIVE, Member
@@ -17,7 +18,11 @@ class View:
     members: tuple[Member, ...]
 
     def sees(self, address: IPv4Address) -> bool:
-        return any(m.address == address and m.alive for m in self.members)
+        return address in self._alive
+
+    @cached_property
+    def _alive(self) -> frozenset[IPv4Address]:
+        return frozenset(member.address for member in self.members if member.alive)
 
     def of(self, address: IPv4Address) -> Member | None:
         return next((m for m in self.members if m.address == address), None)
