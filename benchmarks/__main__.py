@@ -25,7 +25,10 @@ How fast Overweave is, on lab hosts of this machine. Needs root, except for --in
 Without --soak, --curve and --inventory: a clean deployment, the same again, the proof of all pairs, the
 reading of all gossip and the memory of the tool, next to a bare ssh script and to Ansible; medians, and
 whether the targets are met. Ansible is installed into the user's cache, from the package index, at the
-first run.
+first run. `script` starts one open Consul. `same-store` is that script with the store that Overweave runs:
+three servers, tokens and certificates. It needs OpenSSL 3.
+
+A large fleet, with the tool's peak memory: scripts/bench --hosts 100 --engine 28 --tools overweave --runs 1
 """
 
 

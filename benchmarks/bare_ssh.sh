@@ -4,7 +4,8 @@
 # nothing first and heals nothing; at the end, dead pairs get 10 s to come alive by themselves.
 #
 # usage: bare_ssh.sh KEY KNOWN_HOSTS CONSUL_IMAGE CONSUL_TAR BUSYBOX_IMAGE BUSYBOX_TAR ADDRESS...
-#        (the first address carries the store; with ANCHORS=yes every host also keeps a container)
+#        (the first address carries the store; with ANCHORS=yes every host also keeps a container;
+#        with STORE=same the store is that of same_store.sh)
 set -euo pipefail
 
 key=$1 known_hosts=$2 consul_image=$3 consul_tar=$4 busybox_image=$5 busybox_tar=$6
@@ -38,11 +39,12 @@ each() {
 # A master that goes to the background would hold the caller's output open.
 connect() { on "$1" true </dev/null >/dev/null 2>&1; }
 
+# configure ADDRESS [STORE]
 configure() {
   # shellcheck disable=SC2016 # the inner substitution is the host's
-  on "$1" 'cd /etc/systemd/system && mkdir -p docker.service.d && printf "[Service]\nExecStart=\nExecStart=%s %s\n" \
+  on "$1" 'cd /etc/systemd/system && mkdir -p docker.service.d && printf "[Service]\nEnvironmentFile=-/etc/bench/engine.env\nExecStart=\nExecStart=%s %s\n" \
     "$(sed -n s/^ExecStart=//p /lib/systemd/system/docker.service)" \
-    "--cluster-store=consul://'"$first"':8500 --cluster-advertise='"$1"':2376 --cluster-store-opt=discovery.heartbeat=2 --cluster-store-opt=discovery.ttl=20" \
+    "--cluster-store=consul://'"${2:-$first}"':8500 --cluster-advertise='"$1"':2376 --cluster-store-opt=discovery.heartbeat=2 --cluster-store-opt=discovery.ttl=20" \
     > docker.service.d/bench.conf'
 }
 
@@ -109,8 +111,14 @@ check() {
 remove_probe() { on "$1" "docker rm -f probe-$1" >/dev/null; }
 
 each connect "${addresses[@]}"
-each prepare "${addresses[@]}"
-each restart "${others[@]}"
+if [ "${STORE:-}" = same ]; then
+  # shellcheck source=benchmarks/same_store.sh
+  . "$(dirname "$0")/same_store.sh"
+  start_same_store
+else
+  each prepare "${addresses[@]}"
+  each restart "${others[@]}"
+fi
 on "$first" 'docker network create -d overlay --subnet 10.211.0.0/16 bench' >/dev/null
 [ "${ANCHORS:-}" != yes ] || each start_anchor "${addresses[@]}"
 each start_probe "${addresses[@]}"

@@ -16,9 +16,10 @@ from statistics import median
 
 from overweave.core.errors import OverweaveError
 from overweave.core.model import Fleet
+from overweave.lab.recipe import DEFAULT
 
 from . import bed, gossip, process
-from .tools import OVERWEAVE, ROOT, SCRIPT, Command, deploy, fab
+from .tools import OVERWEAVE, ROOT, SCRIPTS, Command, deploy, fab
 
 DEPLOY, AGAIN, PROOF, GOSSIP, MEMORY = "deploy", "again", "proof", "gossip", "memory"
 UNITS = {DEPLOY: "s", AGAIN: "s", PROOF: "s", GOSSIP: "s", MEMORY: "MB"}
@@ -42,6 +43,8 @@ class Series:
     hosts: int
     figures: dict[tuple[str, str], list[float]] = field(default_factory=dict)
     failed: dict[str, int] = field(default_factory=dict)
+    engine: str = DEFAULT
+    delay: float = 0
 
     def add(self, tool: str, found: Mapping[str, float]) -> None:
         for name, value in found.items():
@@ -74,7 +77,7 @@ def measure(
     tell: Callable[[str], None],
 ) -> Series:
     """All figures of ``runs`` rounds. What fails is told with its words, and counted."""
-    series = Series(hosts)
+    series = Series(hosts, engine=engine, delay=delay)
     for run in range(1, runs + 1):
         for tool in tools:
             found: dict[str, float] = {}
@@ -87,7 +90,7 @@ def measure(
                 print(f"{tool} failed: {e}", file=sys.stderr)
             series.add(tool, found)
             told = ", ".join(f"{name} {value:.2f} {UNITS[name]}" for name, value in found.items())
-            tell(f"{hosts} hosts, run {run}: {tool:9} {told}")
+            tell(f"{hosts} hosts, run {run}: {tool:10} {told}")
     return series
 
 
@@ -100,7 +103,7 @@ def _of_one(
     yield DEPLOY, done.seconds
     if tool == OVERWEAVE:
         yield MEMORY, done.megabytes
-    if tool == SCRIPT:
+    if tool in SCRIPTS:
         return
     yield AGAIN, _run(first).seconds
     if tool == OVERWEAVE:

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-SECONDS = 600
+SECONDS = 1800
 NOT_AS_USERS_HAVE_IT = ("PYTHONDONTWRITEBYTECODE", "PYTHONUNBUFFERED")
 """Without compiled modules on the disk the tool starts 0.15 s later, at each run."""
 # A process that is started by a large one counts that one's memory as its own peak, so a small one is

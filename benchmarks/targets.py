@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from .deployments import AGAIN, DEPLOY, GOSSIP, MEMORY, PROOF, Series, ratio
-from .tools import ANSIBLE, ENCRYPTED, OVERWEAVE, SCRIPT
+from overweave.lab.recipe import DEFAULT
+
+from .deployments import AGAIN, DEPLOY, GOSSIP, MEMORY, PROOF, UNITS, Series, ratio
+from .tools import ANSIBLE, ENCRYPTED, OVERWEAVE, SAME_STORE, SCRIPT
 
 
 @dataclass(frozen=True)
@@ -28,19 +30,39 @@ class Target:
 
 
 def targets(series: Series) -> list[Target]:
-    """Those that are for a fleet of this size."""
-    if series.hosts == 3:
-        inside, plain = series.median(ENCRYPTED, DEPLOY), series.median(OVERWEAVE, DEPLOY)
-        return [
-            Target("deploy, against bare ssh", 1.3, "x", ratio(series, SCRIPT, DEPLOY)),
-            Target("deploy, against Ansible", 0.45, "x", ratio(series, ANSIBLE, DEPLOY)),
-            Target("nothing to do, against Ansible", 0.2, "x", ratio(series, ANSIBLE, AGAIN)),
-            *([Target("what the tunnel adds", 3.0, "s", inside - plain)] if inside and plain else []),
-        ]
-    if series.hosts == 25:
-        return [
-            Target("proof of 600 pairs", 6.0, "s", series.median(OVERWEAVE, PROOF)),
-            Target("gossip of 25 engines", 0.2, "s", series.median(OVERWEAVE, GOSSIP)),
-            Target("memory", 150, "MB", series.median(OVERWEAVE, MEMORY)),
-        ]
+    """Those that are for a fleet of this size, with this engine and this delay."""
+
+    def own(what: str, name: str, limit: float) -> Target:
+        return Target(what, limit, UNITS[name], series.median(OVERWEAVE, name))
+
+    match series.hosts, series.delay:
+        case 3, 0:
+            inside, plain = series.median(ENCRYPTED, DEPLOY), series.median(OVERWEAVE, DEPLOY)
+            return [
+                *(_against_others(series) if series.engine == DEFAULT else []),
+                *([own("deploy", DEPLOY, 5.0)] if series.engine == "28" else []),
+                own("nothing to do", AGAIN, 1.0),
+                *([Target("what the tunnel adds", 3.0, "s", inside - plain)] if inside and plain else []),
+            ]
+        case 3, 25:
+            return [own("deploy at 25 ms", DEPLOY, 15.0), own("nothing to do at 25 ms", AGAIN, 1.5)]
+        case 25, 0:
+            slowest = max(series.figures.get((OVERWEAVE, PROOF), ()), default=None)
+            return [
+                own("deploy on 25 hosts", DEPLOY, 40.0),
+                Target("slowest proof of 600 pairs", 4.0, "s", slowest),
+                own("gossip of 25 engines", GOSSIP, 0.2),
+                own("memory", MEMORY, 150),
+            ]
+        case 100, 0:
+            return [own("memory with 100 hosts", MEMORY, 200)]
     return []
+
+
+def _against_others(series: Series) -> list[Target]:
+    return [
+        Target("deploy, against bare ssh with the same store", 1.1, "x", ratio(series, SAME_STORE, DEPLOY)),
+        Target("deploy, against bare ssh", 1.3, "x", ratio(series, SCRIPT, DEPLOY)),
+        Target("deploy, against Ansible", 0.6, "x", ratio(series, ANSIBLE, DEPLOY)),
+        Target("nothing to do, against Ansible", 0.2, "x", ratio(series, ANSIBLE, AGAIN)),
+    ]

@@ -15,7 +15,10 @@ ROOT = Path(__file__).parents[1]
 HERE = Path(__file__).parent
 FAB = str(Path(sys.executable).with_name("fab"))
 OVERWEAVE, SCRIPT, ANSIBLE = "overweave", "script", "ansible"
-TOOLS = (OVERWEAVE, SCRIPT, ANSIBLE)
+SAME_STORE = "same-store"
+"""The script with the store that Overweave runs: three servers, tokens and certificates."""
+SCRIPTS = (SCRIPT, SAME_STORE)
+TOOLS = (OVERWEAVE, *SCRIPTS, ANSIBLE)
 ENCRYPTED = "encrypted"
 """Overweave with its tunnel, on hosts that lack WireGuard. Measured only if it is asked for."""
 ANSIBLE_CORE = "2.19"
@@ -40,6 +43,8 @@ def deploy(tool: str, fleet: Fleet, inventory: Path, *, anchors: bool) -> Comman
     kept = "yes" if anchors else "no"
     if tool == SCRIPT:
         return Command(bare_ssh(fleet), {"ANCHORS": kept})
+    if tool == SAME_STORE:
+        return Command(bare_ssh(fleet), {"ANCHORS": kept, "STORE": "same"})
     hosts = inventory.with_name("ansible.ini")
     hosts.write_text(ansible_inventory(fleet))
     return Command(

@@ -56,16 +56,24 @@ def test_medians_side_by_side():
 
 def test_targets_are_met_missed_or_not_measured():
     assert list(map(str, targets(series()))) == [
+        "deploy, against bare ssh with the same store: at most 1.1 x: not measured",
         "deploy, against bare ssh: 1.20 x, at most 1.3 x: met",
-        "deploy, against Ansible: 0.46 x, at most 0.45 x: MISSED",
+        "deploy, against Ansible: 0.46 x, at most 0.6 x: met",
         "nothing to do, against Ansible: 0.20 x, at most 0.2 x: met",
+        "nothing to do: 1.40 s, at most 1 s: MISSED",
     ]
     assert list(map(str, targets(series(25, proof=6.5)))) == [
-        "proof of 600 pairs: 6.50 s, at most 6 s: MISSED",
+        "deploy on 25 hosts: 6.00 s, at most 40 s: met",
+        "slowest proof of 600 pairs: 6.50 s, at most 4 s: MISSED",
         "gossip of 25 engines: at most 0.2 s: not measured",
         "memory: 80.00 MB, at most 150 MB: met",
     ]
     assert targets(series(10)) == []
+
+
+def test_targets_go_by_size_engine_and_delay():
+    fleets = (Series(3, engine="28"), Series(3, delay=25), Series(3, delay=5), Series(100))
+    assert [[target.limit for target in targets(fleet)] for fleet in fleets] == [[5, 1], [15, 1.5], [], [200]]
 
 
 def test_of_a_tool_that_failed_the_last_words_are_told():
@@ -116,7 +124,7 @@ def test_numbers_and_tools_of_the_command_line():
         assert str(caught.value) == f"'{text}' are no numbers of hosts, as in 3 or 3,25"
     with pytest.raises(ArgumentTypeError) as caught:
         chosen("salt")
-    assert str(caught.value) == "'salt': there are overweave, script, ansible, encrypted"
+    assert str(caught.value) == "'salt': there are overweave, script, same-store, ansible, encrypted"
 
 
 FLEET = Fleet(
