@@ -11,6 +11,8 @@ from .report import HOST, LIMIT, Report
 
 SECONDS = 20
 """After this time the program ends by itself, even if the connection or the operator's machine is gone."""
+SECONDS_PER_PEER = 0.5
+"""It lives longer in a large fleet, where the first program waits until the last one has started."""
 
 
 @dataclass(frozen=True)
@@ -24,7 +26,10 @@ class End:
 class Agent(Program[Report]):
     """Only one thread may use it at a time."""
 
-    def __init__(self, reader: Reader, end: End, *, token: str, vni: int, mtu: int, vxlan: int) -> None:
+    def __init__(
+        self, reader: Reader, end: End, *, token: str, vni: int, mtu: int, vxlan: int, peers: int = 0
+    ) -> None:
         """Start the program. ``vxlan`` is the UDP port for its VXLAN frames. Raises `ConnectionProblem`."""
-        words = (HOST, token, str(end.number), end.address, str(vni), str(mtu), str(vxlan), str(SECONDS))
+        seconds = SECONDS + int(SECONDS_PER_PEER * peers)
+        words = (HOST, token, str(end.number), end.address, str(vni), str(mtu), str(vxlan), str(seconds))
         super().__init__(reader, "pair-agent.pl", words, Report(token), limit=LIMIT)

@@ -52,7 +52,9 @@ def measure(
     lost: dict[str, str] = {}
 
     def start(name: str) -> None:
-        agents[name] = agent = Agent(readers[name], ends[name], token=token, vni=vni, mtu=mtu, vxlan=vxlan)
+        agents[name] = agent = Agent(
+            readers[name], ends[name], token=token, vni=vni, mtu=mtu, vxlan=vxlan, peers=len(ends) - 1
+        )
         agent.tell(
             " ".join(map(str, ("peer", peer.number, *routers.get(other, (peer.address,)))))
             for other, peer in ends.items()
