@@ -175,6 +175,7 @@ class Bed:
     loaded: bool = False
     deployed: dict[str, HostState] | None = None
     undo: list[Callable[[], object]] = field(default_factory=list)
+    api_versions: dict[str, str] = field(default_factory=dict)
 
     @property
     def inventory(self) -> Path:
@@ -298,7 +299,12 @@ class Bed:
 
     def at(self, name: str) -> docker.APIClient:
         """The engine of a host, through its own socket."""
-        return docker.APIClient(f"unix:///proc/{self.lab.host(name).pid}/root/run/docker.sock", timeout=60)
+        host = self.lab.host(name)
+        # To tell its version, an engine starts programs, which costs more than most calls.
+        known = self.api_versions.get(host.engine)
+        client = docker.APIClient(f"unix:///proc/{host.pid}/root/run/docker.sock", known, timeout=60)
+        self.api_versions[host.engine] = client.api_version
+        return client
 
     def do(self, name: str, script: str) -> str:
         """Run a shell script on a host, which must succeed."""
