@@ -80,7 +80,8 @@ def test_a_host_that_falls_silent_ends_the_connection(lab_hosts, behind_a_gatewa
             transport.watch()
             channel = transport.open_session()
             # Its machine goes on to acknowledge packets, as the gateway of a host that is gone does.
-            channel.exec_command("echo $PPID > /run/silent; kill -STOP $PPID")
+            channel.exec_command("read go; echo $PPID > /run/silent; kill -STOP $PPID")
+            channel.sendall(b"\n")
             wait_for(lambda: not transport.is_active(), 20, "an end of the connection")
             assert "no answer for 1 s" in str(transport.get_exception())
             assert channel.closed
