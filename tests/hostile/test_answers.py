@@ -64,7 +64,7 @@ def says(*bodies):
     left = list(bodies)
 
     def answer(line):
-        if line.startswith("GET /version"):
+        if line.startswith(("GET /_ping", "GET /version")):
             yield reply(b'{"ApiVersion": "1.41"}')
         else:
             yield left.pop(0) if len(left) > 1 else left[0]
@@ -135,7 +135,7 @@ def test_garbage_instead_of_a_version(body):
 
 def endless(head, piece):
     def answer(line):
-        if line.startswith("GET /version"):
+        if line.startswith(("GET /_ping", "GET /version")):
             yield reply(b'{"ApiVersion": "1.41"}')
             return
         yield head
@@ -223,9 +223,6 @@ class Told:
 
     def __init__(self, told):
         self.info, self.containers, self.images, self.volumes, self.networks = (lambda t=t: t for t in told)
-
-    def prepare(self):
-        pass
 
 
 def facts_or_error(told, its_engine):
