@@ -7,6 +7,7 @@ import json
 import os
 import sys
 from collections.abc import Sequence
+from importlib import import_module
 from pathlib import Path
 
 from overweave.lab.recipe import DEFAULT, RECIPES
@@ -17,6 +18,7 @@ from .picture import Line, draw
 from .targets import targets
 from .tools import ANSIBLE, ENCRYPTED, FAB, OVERWEAVE, ROOT, TOOLS, ansible_folder
 
+WITHOUT_HOSTS = ("startup", "growth")
 CURVE = "3,10,25,50"
 PICTURE = ROOT / "docs/speed.svg"
 ABOUT = """\
@@ -29,6 +31,7 @@ first run. `script` starts one open Consul. `same-store` is that script with the
 three servers, tokens and certificates. It needs OpenSSL 3.
 
 A large fleet, with the tool's peak memory: scripts/bench --hosts 100 --engine 28 --tools overweave --runs 1
+Without hosts, each with a --help of its own: scripts/bench startup, scripts/bench growth
 """
 
 
@@ -86,6 +89,8 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
 
 
 def main(words: Sequence[str]) -> int:
+    if words and words[0] in WITHOUT_HOSTS:
+        return int(import_module(f"{__package__}.{words[0]}").main(words[1:]))
     wanted = arguments(words)
     # Whatever is compiled or cached at a first start is not what is measured.
     process.run((FAB, "--list"), cwd=str(ROOT))

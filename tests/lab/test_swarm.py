@@ -196,6 +196,9 @@ def test_a_manager_that_is_locked_is_told_and_opened(swarm):
 def test_one_manager_goes_on_alone_where_the_others_are_lost(swarm):
     """Of two managers one is gone: no majority is left. A worker, and what runs on it, stays."""
     swarm.do("host1", "docker node demote host3")
+    # The swarm does that in the background, and puts it off while a manager has just restarted.
+    manages = "docker info --format '{{.Swarm.ControlAvailable}}'"
+    wait_for(lambda: swarm.do("host3", manages) == "false\n", 60, "host3 to be a worker")
     book = ("runbook.recover-lost-swarm", "--from", "host1", "-H", "host1", "--yes")
     refused = swarm.fab(*book)
     assert refused.status == 4
