@@ -16,7 +16,7 @@ BROKEN = 1
 @cluster_task(
     help={
         "source": "a container: its name, the beginning of its id, or HOST:NAME",
-        "target": "the container that the packet goes to, named in the same way",
+        "target": "the container that the packet goes to, named in the same way; or a service",
         "network": "the network to follow, if they share several",
         "capture": "capture the packet at each hop",
         "svg": "draw the path into this file; - for stdout",
@@ -40,6 +40,8 @@ def trace(
     Shows names, addresses and state of every hop as the hosts have them, and sends real packets in both
     directions. Marks the first broken hop with its remedy. Changes nothing. Exit code 1 if the packet does
     not arrive in both directions.
+
+    If the target is a service of the swarm, the way leads through its virtual address to one of its tasks.
 
     Example: fab trace web db -H host1,host2 --capture
     """

@@ -1,37 +1,103 @@
-"""A proof of services on a terminal: a row for each host, a column for each way."""
+"""A proof of services on a terminal."""
 
 from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
 
 from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from overweave.overlay.proof.matrix import shown_detail
-from overweave.swarm.services.matrix import KINDS, ServiceProof
+from overweave.overlay.knock_verdicts import NotChecked, is_red, some
+from overweave.overlay.proof.matrix import Verdict, shown_detail
+from overweave.swarm.services.matrix import LARGE, MESH_PORT, ServiceProof
+from overweave.swarm.services.results import ExistingProof, Proven, Way
+
+ONLY_SMALL = "note: these calls are small; --get PORT/PATH fetches a large answer through the routing mesh"
 
 
 def services(result: ServiceProof) -> RenderableType:
-    """The table, then what was seen for each red cell, and why."""
-    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
-    for column in ("from", *KINDS):
-        table.add_column(column)
+    """A row for each host and a column for each way, then what was seen where it is not green, and why."""
+    table = _table("from", *result.kinds)
     for host in result.hosts:
-        cells = (
-            Text("ok", style="green") if result.ok(host, kind) else Text("RED", style="bold red")
-            for kind in KINDS
-        )
-        table.add_row(Text(host, style="bold"), *cells)
-    count = len(result.hosts) * len(KINDS)
-    good = count - len(result.red)
-    parts: list[RenderableType] = [table]
-    parts.append(
-        Text(
-            f"{good} of {count} ways to a service green on {result.network} in {result.seconds:.1f} s",
-            style="bold green" if result.green else "bold red",
-        )
-    )
+        table.add_row(Text(host, style="bold"), *(_cell(result.verdict(host, kind)) for kind in result.kinds))
+    count = f"{result.passed} of {len(result.verdicts)}"
+    parts = [_summary(result, f"{count} ways to a service green on {result.network}")]
     for host, kind in result.red:
-        verdict = result.checks.get(host, {}).get(kind)
-        parts.append(Text.assemble(("  RED ", "red"), f"{host}  {kind}: {shown_detail(verdict)}"))
-    parts += [Text.assemble(("cause: ", "bold"), cause) for cause in result.causes]
-    return Group(*parts)
+        verdict = result.verdict(host, kind)
+        parts.append(_line(verdict, f"{host}  {kind}: {shown_detail(verdict)}"))
+    parts += [_line(NotChecked(), f"{host}: {why}") for host, why in result.left_out.items()]
+    parts += _details([Way(LARGE, "", {h: its for h, its in result.large.items() if not is_red(its)})])
+    return Group(table, *parts, *_causes(result.causes))
+
+
+def existing(result: ExistingProof) -> RenderableType:
+    """For each service a row for each way, which fits any number of hosts."""
+    parts = [part for service in result.services for part in _service(service)]
+    counts = f"{result.passed} checks green, {result.red} red, {result.not_checked} not checked"
+    parts.append(_summary(result, counts))
+    kinds = {way.kind for service in result.services for way in service.ways}
+    if MESH_PORT in kinds and LARGE not in kinds:
+        parts.append(Text(ONLY_SMALL))
+    return Group(*parts, *_causes(result.causes))
+
+
+def _service(proven: Proven) -> Iterator[RenderableType]:
+    placed = proven.placed
+    count = len(placed.service.running)
+    port = (
+        f", TCP {placed.port}" if placed.listening else ", no open TCP port known: only the network is tested"
+    )
+    yield Text.assemble(
+        (placed.service.name, "bold"), f": {count} task{'s' * (count != 1)}", port if proven.ways else ""
+    )
+    if proven.ways:
+        table = _table("way", "at", "", "from hosts", "the service sees")
+        for way in proven.ways:
+            verdicts = way.checks.values()
+            sees = some(address for addresses in way.seen_as.values() for address in addresses)
+            table.add_row(
+                way.kind,
+                Text(way.at),
+                _cell(min(verdicts, key=lambda verdict: (verdict.ok, not is_red(verdict)))),
+                f"{sum(verdict.ok for verdict in verdicts)} of {len(verdicts)}",
+                {None: "", True: "the client's address", False: f"not the client: {sees}"}[way.keeps_address],
+            )
+        yield table
+    yield from (_line(verdict, verdict.detail) for verdict in proven.problems)
+    yield from _details(proven.ways)
+    yield Text()
+
+
+def _details(ways: Iterable[Way]) -> Iterator[Text]:
+    """One line for all hosts and ways that had the same result."""
+    alike: dict[tuple[Verdict, str], list[str]] = {}
+    for way in ways:
+        for verdict in dict.fromkeys(its for its in way.checks.values() if not its.ok):
+            hosts = some(host for host, its in way.checks.items() if its == verdict)
+            alike.setdefault((verdict, hosts), []).append(f"{way.kind} ({way.at})" if way.at else way.kind)
+    for (verdict, hosts), names in alike.items():
+        yield _line(verdict, f"{hosts}  {', '.join(names)}: {verdict.detail}")
+
+
+def _table(*columns: str) -> Table:
+    return Table(*columns, box=None, pad_edge=False, padding=(0, 2, 0, 0))
+
+
+def _cell(verdict: Verdict | None) -> Text:
+    if isinstance(verdict, NotChecked):
+        return Text("not checked", style="yellow")
+    return Text("RED", style="bold red") if is_red(verdict) else Text("ok", style="green")
+
+
+def _line(verdict: Verdict | None, words: str) -> Text:
+    return Text.assemble("  ", _cell(verdict), f" {words}")
+
+
+def _summary(result: ServiceProof | ExistingProof, words: str) -> Text:
+    colour = "green" if result.green else "red" if result.red else "yellow"
+    return Text(f"{words} in {result.seconds:.1f} s", style=f"bold {colour}")
+
+
+def _causes(causes: Iterable[str]) -> list[Text]:
+    return [Text.assemble(("cause: ", "bold"), cause) for cause in causes]

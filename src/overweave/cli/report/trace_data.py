@@ -6,7 +6,7 @@ from dataclasses import asdict
 from typing import Any
 
 from overweave.networks.trace.echo import Echo
-from overweave.networks.trace.model import Hop, Trace, Way
+from overweave.networks.trace.model import Calls, Hop, Trace, Way
 
 from .data import VERSION
 from .trace_text import verdict
@@ -29,7 +29,18 @@ def trace(result: Trace) -> dict[str, Any]:
         "there": _way(result.there) if result.there else None,
         "back": _way(result.back) if result.back else None,
         "broken": _hop(result.broken) if result.broken else None,
+        "calls": _calls(result.calls) if result.calls else None,
         "notes": list(result.notes),
+    }
+
+
+def _calls(calls: Calls) -> dict[str, Any]:
+    return {
+        "address": calls.address,
+        "port": calls.port,
+        "ok": calls.verdict.ok,
+        "detail": calls.verdict.detail,
+        "seen_as": list(calls.seen_as),
     }
 
 

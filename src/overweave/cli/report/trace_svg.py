@@ -13,7 +13,7 @@ from overweave.core.printable import one_line
 from overweave.networks.trace.model import Hop, Kind, Space, Trace, Way
 
 from .svg import escaped, picture
-from .trace_text import echo_words, seen_words, verdict
+from .trace_text import calls_words, echo_words, seen_words, verdict
 
 NODE_WIDTH, NODE_HEIGHT, GAP = 330, 50, 16
 PAD, TITLE = 14, 26
@@ -92,7 +92,9 @@ def _columns(way: Way) -> tuple[list[Hop], list[Hop], Hop | None]:
     if any(hop.space.host != first for hop in way.hops):
         cut = next(n for n, hop in enumerate(way.hops) if hop.space.host != first)
         return list(way.hops[:cut]), list(way.hops[cut:]), None
-    at = next((n for n, hop in enumerate(way.hops) if hop.kind is Kind.BRIDGE), len(way.hops) // 2)
+    # A way through a balancer passes the bridge twice, and turns at the virtual address.
+    turns = (n for kind in (Kind.VIRTUAL, Kind.BRIDGE) for n, hop in enumerate(way.hops) if hop.kind is kind)
+    at = next(turns, len(way.hops) // 2)
     return list(way.hops[:at]), list(way.hops[at + 1 :]), way.hops[at]
 
 
@@ -236,6 +238,10 @@ def _foot(result: Trace, width: float) -> Iterator[tuple[str, str]]:
     for way in result.ways:
         words = f"ping {way.source} → {way.target}: {echo_words(way.echo)}"
         yield from (("good" if way.arrives else "bad", line) for line in wrap(words, letters))
+    if calls := result.calls:
+        yield from (
+            ("good" if calls.verdict.ok else "bad", line) for line in wrap(calls_words(calls), letters)
+        )
     if broken := result.broken:
         for problem in broken.problems:
             yield from (("bad", line) for line in wrap(f"{broken.where}: {problem.seen}", letters))

@@ -12,7 +12,8 @@ from rich.console import Console, ConsoleOptions, RenderableType
 from rich.text import Text
 
 from overweave.networks.trace.echo import Echo
-from overweave.networks.trace.model import Hop, Kind, Problem, Space, Trace, Way
+from overweave.networks.trace.model import Calls, Hop, Kind, Problem, Space, Trace, Way
+from overweave.overlay.knock_verdicts import is_red
 
 WIDTH = 80
 LABEL = 9
@@ -74,6 +75,10 @@ def _trace_lines(result: Trace, signs: Signs, width: int) -> Iterator[Text]:
         if way.echo is not None:
             words = f"{way.source} -> {way.target}: {echo_words(way.echo)}"
             yield _labelled("ping" * (number == 0), words, _style(way))
+    if result.calls is not None:
+        yield _labelled(
+            "calls", calls_words(result.calls), "green" if result.calls.verdict.ok else "bold red"
+        )
     yield from (_labelled("note", note) for note in result.notes)
     yield from _broken(result)
     yield _labelled("verdict", verdict(result), "bold green" if result.ok else "bold red")
@@ -102,7 +107,15 @@ def verdict(result: Trace) -> str:
     if result.broken is not None and result.arrives:
         return "the packet arrives, and something on its way is not as it should be"
     dead = [way for way in result.ways if way.echo and not way.echo.answered]
-    if not dead:
+    if result.calls is not None and all(way.arrives for way in result.ways):
+        if not is_red(result.calls.verdict):
+            return "not every task was checked: the hosts of all tasks must be given, and have Perl"
+        if result.broken is None:
+            return (
+                "calls fail although pings pass: look for a rule that drops TCP in the sandboxes on the way"
+            )
+        outcome = "calls to the service fail"
+    elif not dead:
         outcome = "small packets arrive and large ones are lost"
     elif len(dead) == 1:
         outcome = f"{dead[0].source} does not reach {dead[0].target}"
@@ -112,6 +125,12 @@ def verdict(result: Trace) -> str:
         return f"{outcome}: it breaks at the hop that is marked"
     more = "" if result.captured else "; --capture shows where it is lost"
     return f"{outcome}, and all that could be read looks right{more}"
+
+
+def calls_words(calls: Calls) -> str:
+    """What happened to the calls to a service."""
+    sees = f"; the service sees the client as {', '.join(calls.seen_as)}" if calls.seen_as else ""
+    return f"{calls.address}, TCP {calls.port}: {calls.verdict.detail}{sees}"
 
 
 def echo_words(echo: Echo | None) -> str:

@@ -20,7 +20,7 @@ def common(source: ContainerFact, target: ContainerFact, wanted: str = "") -> tu
     """
     both = networks_of_both(source, target)
     for end, other in ((source, target), (target, source)):
-        if stopped := _no_network(end, other, both):
+        if stopped := no_network(end, other, both):
             return stopped
     if _owner(source) == _owner(target) and source.host == target.host:
         return Stopped(
@@ -66,9 +66,7 @@ def _owner(end: ContainerFact) -> str:
     return end.shares or end.name
 
 
-def _no_network(
-    end: ContainerFact, other: ContainerFact, both: tuple[tuple[str, str], ...]
-) -> Stopped | None:
+def no_network(end: ContainerFact, other: ContainerFact, both: tuple[tuple[str, str], ...]) -> Stopped | None:
     if not end.running:
         return Stopped(
             f"{end.name} on {end.host} does not run: without a process there is no sandbox and no address",

@@ -81,7 +81,7 @@ def look_at_ends(reader: Reader, ends: Sequence[ContainerFact], network_id: str)
     """
     name = reader.host.name
     overlay = namespaces.pattern(network_id) if re.fullmatch(r"[0-9a-z]{10,64}", network_id) else ""
-    paths = {end.id: end.sandbox for end in ends if end.pid}
+    paths = {end.id: end.sandbox for end in ends if end.running}
     question = namespaces.ask("", *paths.values(), *([overlay] if overlay else []))
     answer, flag, file, *kept = reader.ask(question.query, *_ENGINE, *certificate.QUERIES)
     spaces = namespaces.parse_namespaces(answer, question.mark)

@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
+from overweave.overlay.proof.matrix import Verdict
+
 from .echo import Echo
 
 
@@ -21,6 +23,8 @@ class Kind(StrEnum):
     FORWARDING = "forwarding row"
     TUNNEL = "tunnel"
     UNDERLAY = "underlay"
+    NAME = "name"
+    VIRTUAL = "virtual address"
 
 
 @dataclass(frozen=True)
@@ -131,9 +135,19 @@ class Stopped:
 
 
 @dataclass(frozen=True)
+class Calls:
+    """TCP calls from the client to a service. Its tasks saw them come from the addresses ``seen_as``."""
+
+    address: str
+    port: int
+    verdict: Verdict
+    seen_as: tuple[str, ...]
+
+
+@dataclass(frozen=True)
 class Trace:
     """The ways ``there`` and ``back``. If there is none, they are None, and ``stopped`` says why. ``notes``
-    are no faults. ``captured``: the packets on the way there were watched."""
+    are no faults. ``captured``: the packets on the way there were watched. ``calls``: only to a service."""
 
     source: str
     target: str
@@ -144,6 +158,7 @@ class Trace:
     stopped: Stopped | None = None
     notes: tuple[str, ...] = field(default=())
     captured: bool = False
+    calls: Calls | None = None
 
     @property
     def ways(self) -> Iterator[Way]:
@@ -158,7 +173,8 @@ class Trace:
     def arrives(self) -> bool:
         """Whether real packets of all sizes were answered, in both directions."""
         ways = tuple(self.ways)
-        return self.stopped is None and bool(ways) and all(way.arrives for way in ways)
+        called = self.calls is None or self.calls.verdict.ok
+        return self.stopped is None and called and bool(ways) and all(way.arrives for way in ways)
 
     @property
     def ok(self) -> bool:

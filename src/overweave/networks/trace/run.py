@@ -1,38 +1,47 @@
-"""`fab trace`: find two containers, read the way between them, and send real packets."""
+"""`fab trace`: find a container and its target, and follow the way between them."""
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Sequence
 from dataclasses import replace
 
 from overweave.core.errors import EngineError, UsageError
 from overweave.core.parallel import each
+from overweave.overlay.knock_verdicts import some
 from overweave.overlay.session import Session
 from overweave.remote.facts import containers
-from overweave.remote.facts.containers import ContainerFact, Endpoint, Listed
+from overweave.remote.facts.containers import ContainerFact, Listed
 
-from . import capture, echo
-from . import facts as sides_of
-from .build import mended, network_of, places, size_of, way, with_capture, with_echoes
-from .capture import Capture
-from .common_network import FOLLOWED, common, unknown_driver
-from .echo import Echo
-from .ends import End
-from .facts import Side
+from . import to_service
+from .common_network import common
 from .find_container import choose
-from .model import Network, Stopped, Trace
+from .follow import follow
+from .model import Stopped, Trace
 
 
 def trace(session: Session, source: str, target: str, *, network: str = "", watch: bool = False) -> Trace:
     """The way between two containers, with real packets in both directions. `choose` finds the containers.
+    A target that is no container's name may be that of a service.
 
     ``network`` chooses one if they share several. ``watch``: also watch the packets on each interface.
     Changes nothing on the hosts. Raises `UsageError` for an unknown container.
     """
     session.progress("", f"looking for {source} and {target} on {_count_hosts(session)}")
     listed, silent = _list_containers(session)
-    chosen = [choose(word, listed, silent) for word in (source, target)]
+    client = choose(source, listed, silent)
+    services = (
+        {}
+        if ":" in target or any(row.name == target for row in listed)
+        else to_service.known_services(session)
+    )
+    if target in services:
+        (first,) = _inspect(session, [client])
+        return to_service.trace(session, first, *services[target], network=network, watch=watch)
+    try:
+        chosen = [client, choose(target, listed, silent)]
+    except UsageError as e:
+        e.also += [f"the services are {some(services)}"] if services else []
+        raise
     if chosen[0] == chosen[1]:
         raise UsageError(
             f"{source} and {target} are the same container", hint="name two different containers"
@@ -43,39 +52,7 @@ def trace(session: Session, source: str, target: str, *, network: str = "", watc
     shared = common(first, second, network)
     if isinstance(shared, Stopped):
         return replace(empty, stopped=shared)
-    return _follow(session, empty, ends, shared, watch=watch)
-
-
-def _follow(
-    session: Session, result: Trace, ends: Sequence[ContainerFact], shared: Sequence[Endpoint], *, watch: bool
-) -> Trace:
-    endpoint, *others = shared
-    session.progress("", f"reading the way on network {endpoint.network}")
-    pair = _look(session, ends, endpoint.network_id)
-    network = network_of(*pair)
-    if network.driver not in FOLLOWED:
-        return replace(result, stopped=unknown_driver(ends[0], ends[1], network.name, network.driver))
-    names = ", ".join(e.network for e in others)
-    notes = (f"they also share {names}: --network NAME follows another",) if others else ()
-    result = replace(result, network=network.name, driver=network.driver, notes=notes)
-    traced = _ways(session, result, pair, network)
-    session.progress("", "sending real packets, both ways" + (", and watching them" if watch else ""))
-    watched, echo_there, echo_back = _send_both(session, pair, places(traced) if watch else ())
-    traced = with_echoes(traced, echo_there, echo_back)
-    if traced.arrives and traced.broken:
-        # A missing row may exist now, since an engine looks a peer up when a packet asks for it.
-        again = _look(session, ends, endpoint.network_id)
-        traced = mended(traced, with_echoes(_ways(session, result, again, network), echo_there, echo_back))
-    return traced if watched is None else with_capture(traced, watched, pair[0].side.port)
-
-
-def _ways(session: Session, result: Trace, pair: tuple[End, End], network: Network) -> Trace:
-    known = {h.reached_at: name for name, h in session.hosts.items()}
-    known |= {end.side.vtep: end.side.host for end in pair if end.side.vtep}
-    first, second = pair
-    return replace(
-        result, there=way(first, second, network, known=known), back=way(second, first, network, known=known)
-    )
+    return follow(session, empty, ends, shared, watch=watch)
 
 
 def _list_containers(session: Session) -> tuple[list[Listed], dict[str, str]]:
@@ -96,60 +73,6 @@ def _list_containers(session: Session) -> tuple[list[Listed], dict[str, str]]:
 
 def _inspect(session: Session, chosen: Sequence[Listed]) -> list[ContainerFact]:
     return [containers.inspect(session.hosts[row.host].engine, row.host, row.id) for row in chosen]
-
-
-def _look(session: Session, ends: Sequence[ContainerFact], network_id: str) -> tuple[End, End]:
-    """Ask the hosts of both ends twice: the question about routes needs the VTEPs in the first answers."""
-    hosts = list(dict.fromkeys(end.host for end in ends))
-
-    def look(name: str) -> Side:
-        of_host = [end for end in ends if end.host == name]
-        return sides_of.look_at_ends(session.hosts[name], of_host, network_id)
-
-    def look_under(name: str) -> Side:
-        peers = [sides[other].vtep for other in hosts if other != name]
-        return sides_of.look_under(session.hosts[name], sides[name], peers)
-
-    sides = each(hosts, look, cancel=session.cancel).all()
-    sides = each(hosts, look_under, cancel=session.cancel).all()
-    first, second = (
-        End(container, endpoint, sides[container.host])
-        for container in ends
-        if (endpoint := container.endpoint(network_id)) is not None
-    )
-    return first, second
-
-
-def _send_both(
-    session: Session, pair: tuple[End, End], watched: tuple[capture.Place, ...]
-) -> tuple[Capture | None, Echo, Echo]:
-    """Send echo requests in both directions. Those on the way there are watched at the given places."""
-    first, second = pair
-    token = secrets.token_hex(8)
-    if not watched:
-        ways = {True: (first, second), False: (second, first)}
-        sent = each(
-            ways, lambda outbound: _send(session, *ways[outbound], token), cancel=session.cancel
-        ).all()
-        return None, sent[True], sent[False]
-    answers: list[Echo] = []
-    captured = capture.watch(
-        session.hosts,
-        watched,
-        lambda: answers.append(_send(session, first, second, token)),
-        token=token,
-        port=first.side.port,
-        clock=session.clock,
-        cancel=session.cancel,
-    )
-    return captured, answers[0], _send(session, second, first, secrets.token_hex(8))
-
-
-def _send(session: Session, source: End, target: End, token: str) -> Echo:
-    size = size_of(source)
-    query = echo.echo_query(source.container.sandbox, target.endpoint.address, size=size, token=token)
-    (result,) = session.hosts[source.side.host].ask(query)
-    return echo.parse_echo(result, size=size, token=token)
 
 
 def _count_hosts(session: Session) -> str:

@@ -5,7 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from overweave.overlay.knock_verdicts import UNKNOWN, NotChecked, is_red
 from overweave.overlay.proof.matrix import Verdict
+
+from .causes import BELOW, NO_INGRESS, TOO_LARGE, no_ipvs
+from .large import STALLS
 
 ROBIN, VIRTUAL, HOST_PORT, MESH_PORT = "round robin", "virtual address", "host port", "mesh port"
 KINDS = (ROBIN, VIRTUAL, HOST_PORT, MESH_PORT)
@@ -14,14 +18,14 @@ single address, which the kernel balances over all (``vip``); a port of each hos
 (``mode=host``); a port of all hosts, which the routing mesh forwards to any one (``mode=ingress``)."""
 NEEDS_IPVS = (VIRTUAL, MESH_PORT)
 """The ways that the kernel's IPVS balances."""
-
-UNKNOWN = "the name does not resolve"
+LARGE = "large answer"
 
 
 @dataclass(frozen=True)
 class ServiceProof:
     """``checks``: the verdict for each way, from each host. ``without_ipvs``: hosts whose kernel lacks IPVS.
-    ``without_ingress``: the swarm lacks the network of the routing mesh."""
+    ``without_ingress``: the swarm lacks the network of the routing mesh. ``large``: how a large answer came
+    through the mesh to each host. ``left_out``: why a host took no part. ``dropped``: firewall rules."""
 
     network: str
     hosts: tuple[str, ...]
@@ -29,43 +33,48 @@ class ServiceProof:
     without_ipvs: tuple[str, ...] = field(default=())
     seconds: float = 0.0
     without_ingress: bool = False
+    large: Mapping[str, Verdict] = field(default_factory=dict)
+    left_out: Mapping[str, str] = field(default_factory=dict)
+    dropped: tuple[str, ...] = ()
+
+    @property
+    def kinds(self) -> tuple[str, ...]:
+        return (*KINDS, LARGE) if self.large else KINDS
+
+    def verdict(self, host: str, kind: str) -> Verdict | None:
+        if host in self.left_out:
+            return NotChecked(detail=self.left_out[host])
+        return self.large.get(host) if kind == LARGE else self.checks.get(host, {}).get(kind)
+
+    @property
+    def verdicts(self) -> dict[tuple[str, str], Verdict | None]:
+        return {(host, kind): self.verdict(host, kind) for host in self.hosts for kind in self.kinds}
 
     @property
     def red(self) -> tuple[tuple[str, str], ...]:
-        """Host and way of each check that did not pass."""
-        return tuple((host, kind) for host in self.hosts for kind in KINDS if not self.ok(host, kind))
+        """Host and way of each check that failed."""
+        return tuple(cell for cell, verdict in self.verdicts.items() if is_red(verdict))
+
+    @property
+    def passed(self) -> int:
+        return sum(verdict.ok for verdict in self.verdicts.values() if verdict)
 
     @property
     def green(self) -> bool:
-        return not self.red
-
-    def ok(self, host: str, kind: str) -> bool:
-        verdict = self.checks.get(host, {}).get(kind)
-        return verdict is not None and verdict.ok
+        return self.passed == len(self.verdicts)
 
     @property
     def causes(self) -> tuple[str, ...]:
         """The known causes, and what to do about them."""
         if not self.red:
             return ()
-        causes = []
-        if self.without_ingress:
-            causes.append(
-                "the swarm has no ingress network, which the routing mesh needs: run `docker network create "
-                "--driver overlay --ingress ingress` on a manager; --publish mode=host works without it"
-            )
+        causes = [NO_INGRESS] if self.without_ingress else []
         if self.without_ipvs and any(kind in NEEDS_IPVS for _, kind in self.red):
-            causes.append(
-                f"the kernel of {', '.join(self.without_ipvs)} has no IPVS, which virtual addresses and the "
-                "routing mesh need: run `modprobe ip_vs`, or install a kernel that has it; --endpoint-mode "
-                "dnsrr and --publish mode=host work without it"
-            )
-        if any(kind not in NEEDS_IPVS for _, kind in self.red) or not causes:
-            causes.append(
-                "run `fab validate-overlay` to test the network below the services, and `fab preflight` to "
-                "find firewall rules that drop a port"
-            )
-        return tuple(causes)
+            causes.append(no_ipvs(self.without_ipvs))
+        if any(STALLS in verdict.detail for verdict in self.large.values()):
+            causes.append(TOO_LARGE)
+        unexplained = not causes or any(kind in (ROBIN, HOST_PORT) for _, kind in self.red)
+        return (*causes, *(self.dropped or ([BELOW] if unexplained else [])))
 
 
 def judge_round_robin(answers: Mapping[str, tuple[str, ...]], nodes: Mapping[str, str]) -> Verdict:

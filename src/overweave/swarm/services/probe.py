@@ -3,24 +3,24 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from secrets import token_hex
 from typing import Any
 
 from overweave.core.command import change_script
 from overweave.core.errors import ConnectionProblem, DeadlineExceeded, NoWayToPorts
-from overweave.core.model import PROBE_LABEL
 from overweave.core.parallel import Cancel, each
 from overweave.core.printable import one_line
-from overweave.core.protocols import Clock, Engine, Json, Progress, Reader, Writer
+from overweave.core.protocols import Clock, Engine, Progress, Reader, Writer
 from overweave.core.render import script
 from overweave.core.waiting import wait_until
 from overweave.overlay.proof.busybox import EXEC
 from overweave.overlay.proof.matrix import Verdict, neighbours
-from overweave.overlay.proof.probes import LIFETIME
-from overweave.remote.facts.parsing import objects, text, whole
+from overweave.remote.facts.swarm.services import inspect
 
+from . import temporary
+from .large import SIZE
 from .matrix import (
     HOST_PORT,
     KINDS,
@@ -31,12 +31,16 @@ from .matrix import (
     judge_round_robin,
     judge_virtual_address,
 )
+from .temporary import RUNNING_SECONDS
 
 PORT = 7000
 """The replicas listen here, in their own network namespaces."""
-RUNNING_SECONDS = 60.0
-"""From the creation of the services to a replica on every host: 3-5 s on three idle hosts."""
-GONE_SECONDS = 30.0
+LARGE_PORT = 7001
+ANSWER_LARGE = (
+    # A socket that closes with an unread request resets the connection.
+    "read -r line; read -r line; read -r line; "
+    f'printf "HTTP/1.0 200 OK\\r\\nContent-Length: {SIZE}\\r\\n\\r\\n"; head -c {SIZE} /dev/zero'
+)
 PATIENCE = 3
 """Seconds that a connection may take to answer."""
 MOST = 64
@@ -47,35 +51,35 @@ CLIENT = script("service-checks.sh")
 @dataclass
 class Running:
     """``nodes``: each host by the answer of its replica, which is the node's id. ``ports``: the port where
-    each host publishes its own replica; ``mesh``: the port where all hosts publish any replica."""
+    each host publishes its own replica; ``mesh``: the port where all hosts publish any replica, and
+    ``large`` the one for its large answer."""
 
     names: tuple[str, str]
     nodes: Mapping[str, str]
     ports: dict[str, int] = field(default_factory=dict)
     mesh: int = 0
+    large: int = 0
 
 
-def spec(name: str, image: str, network_id: str, run: str, *, mode: str, mesh: bool = True) -> dict[str, Any]:
-    """The body of ``POST /services/create`` for a replica on every node, which answers with the node's id and
-    ends by itself if it is never removed. ``mode``: vip, published by the mesh, or dnsrr, published by each
-    host. ``mesh``: whether the swarm has the ingress network, which vip needs for its port."""
-    published = {"Protocol": "tcp", "TargetPort": PORT, "PublishMode": "ingress" if mode == "vip" else "host"}
-    return {
-        "Name": name,
-        "Labels": {PROBE_LABEL: run},
-        "TaskTemplate": {
-            "ContainerSpec": {
-                "Image": image,
-                "Command": ["sh", "-c", f"nc -ll -p {PORT} -e hostname & exec sleep {LIFETIME}"],
-                "Labels": {PROBE_LABEL: run},
-                "Hostname": "{{.Node.ID}}",
-                "StopGracePeriod": 0,
-            },
-            "RestartPolicy": {"Condition": "none"},
-            "Networks": [{"Target": network_id}],
-        },
-        "Mode": {"Global": {}},
-        "EndpointSpec": {"Mode": mode, "Ports": [published] if mesh or mode != "vip" else []},
+def spec(
+    name: str,
+    image: str,
+    network_id: str,
+    run: str,
+    *,
+    mode: str,
+    mesh: bool = True,
+    besides: Sequence[str] = (),
+) -> dict[str, Any]:
+    """A `temporary.body` whose replicas answer with their node's id. ``mode``: vip, published by the mesh, or
+    dnsrr, published by each host. ``mesh``: whether the swarm has the ingress network, which vip needs for
+    its ports."""
+    programs = {PORT: "hostname"} | ({LARGE_PORT: f"sh -c '{ANSWER_LARGE}'"} if mode == "vip" else {})
+    how = "ingress" if mode == "vip" else "host"
+    ports = [{"Protocol": "tcp", "TargetPort": port, "PublishMode": how} for port in programs]
+    servers = [f"nc -ll -p {port} -e {program}" for port, program in programs.items()]
+    return temporary.body(name, image, network_id, run, besides=besides, programs=servers) | {
+        "EndpointSpec": {"Mode": mode, "Ports": ports if mesh or mode != "vip" else []}
     }
 
 
@@ -91,34 +95,25 @@ def running(
     cancel: Cancel,
     progress: Progress,
     mesh: bool = True,
+    besides: Sequence[str] = (),
 ) -> Iterator[Running]:
     """Run a service of each mode with a replica on all hosts, for the length of a block. ``manager``: the
-    host whose engine creates them; ``nodes``: hosts by the id of their node; ``mesh``: see `spec`. First
-    removes what a killed run has left.
+    host whose engine creates them; ``nodes``: hosts by the id of their node; ``mesh``: see `spec`.
+    ``besides``: the ids of all other nodes.
 
     Raises `EngineError` if the manager refuses, and `DeadlineExceeded` if a replica does not start.
     """
-    engine = writers[manager].engine
-    for service in engine.services():
-        if PROBE_LABEL in ((service.get("Spec") or {}).get("Labels") or {}):
-            engine.remove_service(text(service.get("ID")))
     run = token_hex(4)
-    created: list[str] = []
-    # Removed in every case, also after Ctrl-C.
-    try:
-        names = (f"overweave-probe-{run}-robin", f"overweave-probe-{run}-virtual")
-        for name, mode in zip(names, ("dnsrr", "vip"), strict=True):
-            created.append(engine.create_service(spec(name, image, network_id, run, mode=mode, mesh=mesh)))
+    names = (f"overweave-probe-{run}-robin", f"overweave-probe-{run}-virtual")
+    bodies = [
+        spec(name, image, network_id, run, mode=mode, mesh=mesh, besides=besides)
+        for name, mode in zip(names, ("dnsrr", "vip"), strict=True)
+    ]
+    with temporary.created(writers, manager, bodies, run, clock=clock, cancel=cancel) as created:
         progress("", f"starting 2 services, each with a replica on all {len(nodes)} hosts")
         services = Running(names, nodes)
-        _await_replicas(engine, created, services, manager, clock)
+        _await_replicas(writers[manager].engine, created, services, manager, clock)
         yield services
-    finally:
-        with cancel.lifted():
-            for id_ in created:
-                engine.remove_service(id_)
-            # The nodes stop their replicas one by one. Until then a teardown can't remove the image.
-            each(writers, lambda name: _await_end(writers[name].engine, run, clock), cancel=cancel)
 
 
 def _await_replicas(engine: Engine, created: list[str], services: Running, host: str, clock: Clock) -> None:
@@ -127,17 +122,16 @@ def _await_replicas(engine: Engine, created: list[str], services: Running, host:
     def all_run() -> bool:
         nonlocal state
         waiting: dict[str, str] = {}
-        for number, id_ in enumerate(created):
-            tasks = {text(task.get("NodeID") or ""): task for task in engine.tasks(id_)}
+        robin, virtual = (inspect(engine, id_) for id_ in created)
+        for service in (robin, virtual):
+            tasks = {task.node: task for task in service.tasks}
             for node, name in services.nodes.items():
-                task = tasks.get(node) or {}
-                status = task.get("Status") or {}
-                if status.get("State") != "running":
-                    why = one_line(status.get("Err") or status.get("State") or "no task yet", 200)
+                if why := tasks[node].waits if node in tasks else "no task yet":
                     waiting.setdefault(name, why)
-                elif number == 0:
-                    services.ports[name] = _port((status.get("PortStatus") or {}).get("Ports"))
-        services.mesh = _port((engine.service(created[1]).get("Endpoint") or {}).get("Ports"))
+                elif service is robin:
+                    services.ports[name] = next((port.published for port in tasks[node].ports), 0)
+        published = {port.target: port.published for port in virtual.ports}
+        services.mesh, services.large = published.get(PORT, 0), published.get(LARGE_PORT, 0)
         state = "; ".join(f"{name}: {why}" for name, why in sorted(waiting.items()))
         return not waiting
 
@@ -149,17 +143,6 @@ def _await_replicas(engine: Engine, created: list[str], services: Running, host:
             "see `docker service ps` on a manager: every host needs the image, and every node must be active"
         )
         raise
-
-
-def _await_end(engine: Engine, run: str, clock: Clock) -> None:
-    def gone() -> bool:
-        return not any((c.get("Labels") or {}).get(PROBE_LABEL) == run for c in engine.containers())
-
-    wait_until(gone, what="replicas end", seconds=GONE_SECONDS, clock=clock)
-
-
-def _port(raw: Json) -> int:
-    return next((whole(port.get("PublishedPort") or 0) for port in objects(raw)), 0)
 
 
 def ask(
@@ -191,7 +174,9 @@ def ask(
                 _parse_answers(done.stdout, virtual), nodes, least=min(len(nodes), times // 2)
             ),
             HOST_PORT: judge_ports(_call_ports(writers[own], ports, cancel), nodes, own=True),
-            MESH_PORT: judge_ports(_call_ports(writers[own], mesh, cancel), nodes, own=False),
+            MESH_PORT: judge_ports(_call_ports(writers[own], mesh, cancel), nodes, own=False)
+            if services.mesh
+            else Verdict(False, "there is no routing mesh"),
         }
 
     outcome = each(writers, check, cancel=cancel)

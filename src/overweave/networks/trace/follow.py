@@ -1,0 +1,108 @@
+"""Reads the way between two containers from their hosts, and sends real packets along it."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+from dataclasses import replace
+
+from overweave.core.parallel import each
+from overweave.overlay.session import Session
+from overweave.remote.facts.containers import ContainerFact, Endpoint
+
+from . import capture, echo
+from . import facts as sides_of
+from .build import mended, network_of, places, size_of, way, with_capture, with_echoes
+from .capture import Capture
+from .common_network import FOLLOWED, unknown_driver
+from .echo import Echo
+from .ends import End
+from .facts import Side
+from .model import Network, Trace
+
+
+def follow(
+    session: Session, result: Trace, ends: Sequence[ContainerFact], shared: Sequence[Endpoint], *, watch: bool
+) -> Trace:
+    """``result`` with the ways on the first of the ``shared`` networks."""
+    endpoint, *others = shared
+    session.progress("", f"reading the way on network {endpoint.network}")
+    pair = look(session, ends, endpoint.network_id)
+    network = network_of(*pair)
+    if network.driver not in FOLLOWED:
+        return replace(result, stopped=unknown_driver(ends[0], ends[1], network.name, network.driver))
+    names = ", ".join(e.network for e in others)
+    notes = (f"they also share {names}: --network NAME follows another",) if others else ()
+    result = replace(result, network=network.name, driver=network.driver, notes=notes)
+    traced = _ways(session, result, pair, network)
+    session.progress("", "sending real packets, both ways" + (", and watching them" if watch else ""))
+    watched, echo_there, echo_back = _send_both(session, pair, places(traced) if watch else ())
+    traced = with_echoes(traced, echo_there, echo_back)
+    if traced.arrives and traced.broken:
+        # A missing row may exist now, since an engine looks a peer up when a packet asks for it.
+        again = look(session, ends, endpoint.network_id)
+        traced = mended(traced, with_echoes(_ways(session, result, again, network), echo_there, echo_back))
+    return traced if watched is None else with_capture(traced, watched, pair[0].side.port)
+
+
+def _ways(session: Session, result: Trace, pair: tuple[End, End], network: Network) -> Trace:
+    known = {h.reached_at: name for name, h in session.hosts.items()}
+    known |= {end.side.vtep: end.side.host for end in pair if end.side.vtep}
+    first, second = pair
+    return replace(
+        result, there=way(first, second, network, known=known), back=way(second, first, network, known=known)
+    )
+
+
+def look(session: Session, ends: Sequence[ContainerFact], network_id: str) -> tuple[End, End]:
+    """Ask the hosts of both ends twice: the question about routes needs the VTEPs in the first answers."""
+    hosts = list(dict.fromkeys(end.host for end in ends))
+
+    def look_at_ends(name: str) -> Side:
+        of_host = [end for end in ends if end.host == name]
+        return sides_of.look_at_ends(session.hosts[name], of_host, network_id)
+
+    def look_under(name: str) -> Side:
+        peers = [sides[other].vtep for other in hosts if other != name]
+        return sides_of.look_under(session.hosts[name], sides[name], peers)
+
+    sides = each(hosts, look_at_ends, cancel=session.cancel).all()
+    sides = each(hosts, look_under, cancel=session.cancel).all()
+    first, second = (
+        End(container, endpoint, sides[container.host])
+        for container in ends
+        if (endpoint := container.endpoint(network_id)) is not None
+    )
+    return first, second
+
+
+def _send_both(
+    session: Session, pair: tuple[End, End], watched: tuple[capture.Place, ...]
+) -> tuple[Capture | None, Echo, Echo]:
+    """Send echo requests in both directions. Those on the way there are watched at the given places."""
+    first, second = pair
+    token = secrets.token_hex(8)
+    if not watched:
+        ways = {True: (first, second), False: (second, first)}
+        sent = each(
+            ways, lambda outbound: _send(session, *ways[outbound], token), cancel=session.cancel
+        ).all()
+        return None, sent[True], sent[False]
+    answers: list[Echo] = []
+    captured = capture.watch(
+        session.hosts,
+        watched,
+        lambda: answers.append(_send(session, first, second, token)),
+        token=token,
+        port=first.side.port,
+        clock=session.clock,
+        cancel=session.cancel,
+    )
+    return captured, answers[0], _send(session, second, first, secrets.token_hex(8))
+
+
+def _send(session: Session, source: End, target: End, token: str) -> Echo:
+    size = size_of(source)
+    query = echo.echo_query(source.container.sandbox, target.endpoint.address, size=size, token=token)
+    (result,) = session.hosts[source.side.host].ask(query)
+    return echo.parse_echo(result, size=size, token=token)

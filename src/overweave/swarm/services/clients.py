@@ -1,0 +1,92 @@
+"""A place on every host from which to call the services of a network.
+
+The network namespace of any container on it will do. A host without one gets the replica of a temporary
+service, because a plain container can't join a network that is not attachable.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Iterator, Mapping
+from secrets import token_hex
+
+from overweave.core.errors import DeadlineExceeded
+from overweave.core.model import PROBE_LABEL
+from overweave.core.parallel import each
+from overweave.core.protocols import unless_gone
+from overweave.core.waiting import wait_until
+from overweave.overlay.knocks import Spot
+from overweave.overlay.session import Session
+from overweave.remote.facts import containers
+from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.swarm import services
+
+from . import temporary
+from .site import Site
+
+Clients = Mapping[str, Mapping[str, Spot | str]]
+"""By the id of the network and by host: the place, or why there is none."""
+
+
+@contextlib.contextmanager
+def on_networks(session: Session, site: Site, networks: Mapping[str, str]) -> Iterator[Clients]:
+    """``networks`` are names by id. Raises `EngineError` if the manager refuses a service."""
+    clients = {id_: _there(session, site, id_, name) for id_, name in networks.items()}
+    lacking = {id_: hosts for id_, its in clients.items() if (hosts := [h for h in its if not its[h]])}
+    run, image = token_hex(4), session.fleet.images.probe
+    bodies = [
+        temporary.body(f"overweave-probe-{run}-{n}", image, id_, run, besides=site.besides(hosts))
+        for n, (id_, hosts) in enumerate(lacking.items())
+    ]
+    with temporary.created(
+        session.hosts, site.manager, bodies, run, clock=session.clock, cancel=session.cancel
+    ) as ids:
+        for service, (id_, hosts) in zip(ids, lacking.items(), strict=True):
+            session.progress("", f"starting a client on {networks[id_]} on {', '.join(hosts)}")
+            clients[id_] |= _started(session, site, service, id_, hosts)
+        yield clients
+
+
+def _there(session: Session, site: Site, network_id: str, network: str) -> dict[str, Spot | str]:
+    """Has "" for a host that needs a client, and can get one."""
+
+    def look(host: str) -> Spot | str:
+        engine = site.facts.hosts[host].engine
+        # The oldest first: it is the least likely to end meanwhile.
+        for its in reversed(engine.containers if isinstance(engine, Engine) else ()):
+            fits = its.running and network in its.networks and PROBE_LABEL not in its.labels
+            if fits and (spot := _spot(session, host, its.name, network_id)):
+                return spot
+        return "; ".join(site.closed.get(host, ()))
+
+    return each(session.fleet.names, look, cancel=session.cancel).all()
+
+
+def _spot(session: Session, host: str, container: str, network_id: str) -> Spot | None:
+    its = unless_gone(containers.inspect, session.hosts[host].engine, host, container)
+    return Spot(host, its.sandbox) if its and its.pid and its.endpoint(network_id) else None
+
+
+def _started(
+    session: Session, site: Site, service: str, network_id: str, hosts: Collection[str]
+) -> dict[str, Spot | str]:
+    last: dict[str, services.Task] = {}
+
+    def settled() -> bool:
+        tasks = services.inspect(session.hosts[site.manager].engine, service).tasks
+        now = {site.nodes.get(task.node, ""): task for task in tasks}
+        last.update(now)
+        # A task that has failed is no longer listed.
+        return all(host in last and not (host in now and now[host].waits) for host in hosts)
+
+    def place(host: str) -> Spot | str:
+        task = last.get(host)
+        spot = _spot(session, host, task.container, network_id) if task and not task.waits else None
+        return spot or (
+            f"no client started there: the host needs the image {session.fleet.images.probe}, which "
+            "`fab deploy-overlay` brings, and the network needs two free addresses"
+        )
+
+    with contextlib.suppress(DeadlineExceeded):
+        wait_until(settled, what="clients run", seconds=temporary.RUNNING_SECONDS, clock=session.clock)
+    return each(hosts, place, cancel=session.cancel).all()

@@ -1,0 +1,63 @@
+"""The swarm in which services are proven: whom to ask, and which hosts can take part. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+
+from overweave.core.errors import Refused, refuse
+from overweave.overlay.addresses import addresses
+from overweave.overlay.preflight import swarm_nodes
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.swarm.nodes import ACTIVE, READY
+
+
+@dataclass(frozen=True)
+class Site:
+    """``nodes``: the hosts whose node is ready, by its id. ``closed``: why the swarm starts nothing on a
+    host, and the remedy."""
+
+    facts: FleetFacts
+    manager: str
+    addresses: Mapping[str, str]
+    nodes: Mapping[str, str]
+    closed: Mapping[str, tuple[str, str]]
+
+    def besides(self, hosts: Collection[str]) -> list[str]:
+        """The ids of all other nodes, also of those outside the fleet."""
+        known = self.facts.swarm.nodes if self.facts.swarm else {}
+        return [node for node in known if self.nodes.get(node) not in hosts]
+
+
+def site_of(facts: FleetFacts) -> Site:
+    """Raises `Refused` without a swarm, or without a manager to ask."""
+    if not facts.fleet.in_swarm:
+        raise Refused(
+            "services need a swarm, and these hosts are not in one",
+            hint="run `fab backends` to see whether their engines can form one",
+        )
+    manager = manager_of(facts)
+    chosen, refused = addresses(facts)
+    refuse(refused)
+    nodes, closed = {}, {}
+    for name in facts.fleet.names:
+        node = facts.node(name)
+        if node and node.state == READY:
+            nodes[node.id] = name
+        if node is None or node.state != READY or node.availability != ACTIVE:
+            how = f"{node.state}, {node.availability}" if node else "unknown"
+            _, fix = swarm_nodes.closed(facts, [name]).get(name, ("", "see `docker node ls` on a manager"))
+            closed[name] = (f"the swarm runs no replica on {name}: its node is {how}", fix)
+    return Site(facts, manager, {name: its.address for name, its in chosen.items()}, nodes, closed)
+
+
+def manager_of(facts: FleetFacts) -> str:
+    """A host that is a manager of a swarm with a leader."""
+    leads = facts.swarm is not None and facts.swarm.leader
+    manager = facts.manager(facts.fleet.names) if leads else ""
+    if not manager:
+        raise Refused(
+            "none of the hosts given is a manager of a swarm with a leader",
+            hint="`fab status` shows the managers: add one to -H",
+        )
+    return manager

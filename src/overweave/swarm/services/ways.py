@@ -1,0 +1,160 @@
+"""The ways to a user's service: what each host has to try, and what the answers prove. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from overweave.overlay.knock_verdicts import NotChecked, judge_knocks, judge_name, worst
+from overweave.overlay.knocks import Heard, Round, Spot, Wanted
+from overweave.overlay.proof.matrix import Verdict, neighbours
+from overweave.overlay.service_tasks import Placed
+from overweave.remote.facts.swarm.services import Port, Task
+
+from .clients import Clients
+from .large import next_of
+from .matrix import HOST_PORT, MESH_PORT, VIRTUAL
+from .results import EACH_TASK, NAME, TASKS_NAME, Way
+from .site import Site
+
+
+@dataclass(frozen=True)
+class Door:
+    """Where to knock. ``only`` is the one task behind it. ``every``: a balancer must reach all tasks."""
+
+    label: str
+    to: tuple[str, int]
+    only: str = ""
+    every: bool = False
+
+
+@dataclass(frozen=True)
+class Attempt:
+    """From a spot, knock at ``doors``, or resolve ``name`` to the ``expected`` addresses."""
+
+    spot: Spot
+    doors: tuple[Door, ...] = ()
+    name: str = ""
+    expected: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class Planned:
+    """A `Way` before it is tried: for each host an attempt, or why it makes none."""
+
+    kind: str
+    at: str
+    attempts: Mapping[str, Attempt | str]
+
+
+def plan(placed: Placed, site: Site, clients: Clients) -> list[Planned]:
+    service, hosts = placed.service, site.facts.fleet.names
+    if not service.running:
+        return []
+    new = dict.fromkeys(hosts, "the service joined this network meanwhile: run it again")
+    networks = sorted(filter(service.on, service.networks), key=service.name_on)
+    return [
+        *(way for id_ in networks for way in _on_network(placed, id_, clients.get(id_, new))),
+        *(
+            Planned(
+                MESH_PORT if port.mesh else HOST_PORT,
+                port_label(port),
+                {host: _at_port(placed, site, port, host) for host in hosts},
+            )
+            for port in service.ports
+        ),
+    ]
+
+
+def port_label(port: Port) -> str:
+    return f"{port.published or 'any'}:{port.target}/{port.protocol}"
+
+
+def _on_network(placed: Placed, id_: str, clients: Mapping[str, Spot | str]) -> Iterator[Planned]:
+    service = placed.service
+
+    def way(kind: str, *doors: Door, name: str = "", expected: tuple[str, ...] = ()) -> Planned:
+        attempts = {
+            host: Attempt(spot, doors, name, expected) if isinstance(spot, Spot) else spot
+            for host, spot in clients.items()
+        }
+        return Planned(kind, service.networks[id_], attempts)
+
+    tasks, virtual = service.on(id_), service.virtual.get(id_)
+    yield way(NAME, name=service.name_on(id_), expected=(virtual,) if virtual else tuple(tasks))
+    yield way(TASKS_NAME, name=f"tasks.{service.name_on(id_)}", expected=tuple(tasks))
+    yield way(EACH_TASK, *(Door(placed.label(task), (at, placed.port), task) for at, task in tasks.items()))
+    if virtual:
+        yield way(VIRTUAL, Door(virtual, (virtual, placed.port), every=True))
+
+
+def _at_port(placed: Placed, site: Site, port: Port, host: str) -> Attempt | str:
+    if port.protocol != "tcp":
+        return "only TCP can be tried without sending data to the service: try it with its own client"
+    nodes = {name: site.addresses[name] for name in site.nodes.values()}
+    if host not in nodes:
+        return "; ".join(site.closed[host])
+    if port.mesh:
+        doors = [
+            Door(at, (nodes[at], port.published), every=at == next_of(nodes, host))
+            for at in (host, *neighbours(tuple(nodes), host))
+        ]
+    else:
+        doors = [
+            Door(f"{at}:{its.published}", (nodes[at], its.published), task.name)
+            for task in placed.service.running
+            if (at := site.nodes.get(task.node, "")) and (its := published_by(task, port))
+        ]
+    return Attempt(Spot(host), tuple(doors)) if doors else "none of these hosts publishes it"
+
+
+def published_by(task: Task, port: Port) -> Port | None:
+    """A port of the service as the task's node publishes it."""
+    same = (its for its in task.ports if (its.protocol, its.target) == (port.protocol, port.target))
+    return next((its for its in same if port.published in (0, its.published)), None)
+
+
+def wanted(ways: Sequence[Planned], times: int) -> dict[Spot, Wanted]:
+    """``times``: how often to knock at a balancer that must reach all tasks."""
+    by_spot: dict[Spot, list[Attempt]] = {}
+    for attempt in (its for way in ways for its in way.attempts.values() if isinstance(its, Attempt)):
+        by_spot.setdefault(attempt.spot, []).append(attempt)
+    return {
+        spot: Wanted(
+            tuple(its.name for its in attempts if its.name),
+            {door.to: times if door.every else 1 for its in attempts for door in its.doors},
+        )
+        for spot, attempts in by_spot.items()
+    }
+
+
+def judge(way: Planned, placed: Placed, done: Round) -> Way:
+    listens = way.kind in (HOST_PORT, MESH_PORT) or bool(placed.listening)
+
+    def at(door: Door, heard: Heard) -> Verdict:
+        knocks = heard.knocks[door.to]
+        return judge_knocks(knocks, placed, done.watched, only=door.only, every=door.every, listens=listens)
+
+    def verdict(attempt: Attempt | str) -> Verdict:
+        if isinstance(attempt, str):
+            return NotChecked(detail=attempt)
+        heard = done.heard[attempt.spot]
+        if heard.problem:
+            return NotChecked(detail=heard.problem)
+        if attempt.name:
+            return judge_name(heard.names.get(attempt.name, ()), attempt.expected)
+        return worst({door.label: at(door, heard) for door in attempt.doors})
+
+    arrived = {
+        host: [k for door in its.doors for k in done.heard[its.spot].knocks[door.to] if k.task and k.answer]
+        for host, its in way.attempts.items()
+        if isinstance(its, Attempt)
+    }
+    kept = [knock.seen_as == knock.source for knocks in arrived.values() for knock in knocks]
+    return Way(
+        way.kind,
+        way.at,
+        {host: verdict(attempt) for host, attempt in way.attempts.items()},
+        {host: tuple(sorted({k.seen_as for k in knocks})) for host, knocks in arrived.items() if knocks},
+        all(kept) if kept else None,
+    )
