@@ -40,6 +40,7 @@ nav:
   - Networks in use:
       - What is wrong: doctor.md
       - Why a pair is red: diagnosis.md
+      - Services of a swarm: services.md
       - A packet, hop by hop: trace.md
       - All networks of a fleet: networks.md
   - Fleet and store:

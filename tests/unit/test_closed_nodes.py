@@ -17,8 +17,8 @@ from overweave.overlay.proof.choice import Choice
 from overweave.overlay.proof.matrix import Verdict
 from overweave.remote.steps import CreateNetwork, Stage, make_plan
 from overweave.swarm.services import probe as services
-from overweave.swarm.services import run as services_run
 from overweave.swarm.services.matrix import HOST_PORT, MESH_PORT, ROBIN, VIRTUAL, ServiceProof
+from overweave.swarm.services.site import site_of
 
 OPENS = "`docker node update --availability active host2` on host1"
 
@@ -53,10 +53,8 @@ def test_no_listed_network_is_made_that_could_not_be_proven():
 
 
 def test_a_service_without_a_replica_is_told_with_the_nodes_name(fleet):
-    session = fleet.session()
-    with pytest.raises(Refused) as caught:
-        services_run._nodes(session, overlay_look.look(session))
-    assert caught.value.hint == OPENS
+    closed = site_of(overlay_look.look(fleet.session())).closed
+    assert closed == {"host2": ("the swarm runs no replica on host2: its node is ready, drain", OPENS)}
 
 
 def test_without_an_ingress_network_no_port_of_the_mesh_is_asked_for():

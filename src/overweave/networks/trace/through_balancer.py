@@ -83,7 +83,12 @@ def from_client(
 ) -> tuple[Way, Way]:
     """The ways between the balancer and a task, extended to the client. The balancer is on its host."""
     bridge = switch(client.side, network, client.endpoint)
-    between = (on_host.port(bridge, client), on_host.bridge(bridge, network), on_host.port(bridge, at))
+    between = (
+        on_host.port(bridge, client),
+        on_host.bridge(bridge, network),
+        on_host.port(bridge, at),
+        on_host.interface(at, client, first=False),
+    )
     out = (on_host.container(client, first=True), on_host.interface(client, at, first=True), *between)
     home = (
         *between[::-1],

@@ -52,6 +52,9 @@ def trace(
     session.progress("", f"calling {service.name}")
     resolved, knocks, calls = _call(session, client, placed, endpoint.network_id)
     task = _to_follow(client, placed, knocks, endpoint.network_id)
+    if placed.containers[task].id == sender.id:
+        seen = f"{client.name} is itself the task that {service.name} leads to"
+        return replace(result, stopped=Stopped(seen, "name another container as the client"))
     result = follow(session, result, (sender, placed.containers[task]), shared, watch=watch)
     if result.there is None or result.back is None:
         return result

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 from tests.unit import sessions
 from tests.unit.overlay.doctor.swarmed import SwarmOverlay
@@ -13,13 +11,13 @@ from overweave.core.model import Fleet
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 from overweave.swarm.services import run as services_run
+from overweave.swarm.services.site import manager_of
 
 
 @pytest.mark.parametrize("swarm", [None, SwarmFacts({})])
 def test_without_a_leader_nobody_is(swarm):
-    session = SimpleNamespace(fleet=SimpleNamespace(names=("a",)))
     with pytest.raises(Refused) as caught:
-        services_run._manager(session, FleetFacts(Fleet(()), {}, swarm=swarm))
+        manager_of(FleetFacts(Fleet(()), {}, swarm=swarm))
     assert caught.value.message == "none of the hosts given is a manager of a swarm with a leader"
     assert caught.value.hint == "`fab status` shows the managers: add one to -H"
 
@@ -28,8 +26,7 @@ def test_a_manager_that_the_others_reach_is():
     overlay = SwarmOverlay()
     overlay.nodes[1] = {"manager": "unreachable"}
     overlay.nodes[2] = {"leader": True}
-    session = SimpleNamespace(fleet=overlay.site.fleet)
-    assert services_run._manager(session, overlay.live().facts) == "host2"
+    assert manager_of(overlay.live().facts) == "host2"
 
 
 def test_one_host_has_nobody_to_be_reached_from():
