@@ -14,13 +14,12 @@ from overweave.remote.facts import firewall
 from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.question import ask_all
 from overweave.remote.facts.swarm.balancer import GET_IPVS, HAS_IPVS
-from overweave.remote.facts.swarm.services import Port
 from overweave.remote.firewall.judge import Dropped, drops
 from overweave.remote.firewall.remedy import remedy
 from overweave.remote.firewall.rules import Packet
 from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
 
-from .published import drops_published
+from .published import Published, drops_published
 from .site import Site
 
 NO_INGRESS = (
@@ -52,13 +51,13 @@ def without_ipvs(session: Session) -> tuple[str, ...]:
 
 
 def firewalls(
-    session: Session, site: Site, ports: Mapping[str, Collection[Port]], no_mesh: Collection[str]
+    session: Session, site: Site, ports: Mapping[str, Collection[Published]], no_mesh: Collection[str]
 ) -> tuple[str, ...]:
     """The rules that drop the overlays' own ports, or the ``ports`` that each host publishes.
 
     ``no_mesh``: hosts without IPVS. Their engines never open the mesh's ports, and no rule is to blame.
     """
-    ports = {host: [p for p in its if not (p.mesh and host in no_mesh)] for host, its in ports.items()}
+    ports = {host: [p for p in its if p.target or host not in no_mesh] for host, its in ports.items()}
     chosen, _ = addresses(site.facts)
     own = (("udp", vxlan_port(site.facts)), ("tcp", GOSSIP_PORT), ("udp", GOSSIP_PORT))
 
@@ -76,7 +75,7 @@ def _dropped(
     rules: Firewall,
     chosen: Mapping[str, Advertise],
     own: Iterable[tuple[str, int]],
-    ports: Mapping[str, Collection[Port]],
+    ports: Mapping[str, Collection[Published]],
 ) -> Iterator[tuple[Dropped, Packet]]:
     here, interface = IPv4Address(chosen[host].address), chosen[host].interface
     for peer in (name for name in chosen if name != host):
@@ -86,11 +85,10 @@ def _dropped(
             Packet("tcp", here, there, 0, interface, True),
         )
         packets = [replace(p, protocol=kind, port=port) for kind, port in own for p in (coming, going)]
-        packets += [replace(going, port=port.published) for port in ports.get(peer, ())]
+        packets += [replace(going, port=port.port) for port in ports.get(peer, ())]
         yield from ((drop, p) for p in packets for drop in drops(rules.tables, p) if drop.certain)
         for port in ports.get(host, ()):
-            inner = port.published if port.mesh else port.target
-            yield from drops_published(rules.tables, replace(coming, port=port.published), inner)
+            yield from drops_published(rules.tables, replace(coming, port=port.port), port)
 
 
 def _sentences(

@@ -18,11 +18,13 @@ from overweave.overlay.service_tasks import Placed, find_tasks
 from overweave.overlay.session import Session
 from overweave.remote.facts.swarm import services
 from overweave.remote.facts.swarm.services import Port, Service
+from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 from . import causes, clients, large, ways
 from .clients import Clients
 from .large import Page
 from .matrix import LARGE, NEEDS_IPVS
+from .published import Published
 from .results import ExistingProof, Proven, Way
 from .site import Site, site_of
 
@@ -137,13 +139,10 @@ def _explained(session: Session, site: Site, proof: ExistingProof) -> ExistingPr
     red = [(its.placed.service, way) for its in proof.services for way in its.ways if way.red]
     if not red:
         return proof
-    ports: dict[str, list[Port]] = {host: [] for host in session.hosts}
-    for service, way in red:
-        for port in (port for port in service.ports if ways.port_label(port) == way.at):
-            of_tasks = {task.node: ways.published_by(task, port) for task in service.running}
-            for node, host in site.nodes.items():
-                if its := port if port.mesh else of_tasks.get(node):
-                    ports[host].append(its)
+    ports = {
+        host: [port for service, way in red for port in _published(service, way, node)]
+        for node, host in site.nodes.items()
+    }
     without = causes.without_ipvs(session) if any(way.kind in NEEDS_IPVS for _, way in red) else ()
     found = list(causes.firewalls(session, site, ports, without))
     if any(large.STALLS in its.detail for its in proof.verdicts if is_red(its)):
@@ -153,6 +152,18 @@ def _explained(session: Session, site: Site, proof: ExistingProof) -> ExistingPr
     return replace(
         proof, causes=(*([causes.no_ipvs(without)] if without else []), *found), without_ipvs=without
     )
+
+
+def _published(service: Service, way: Way, node: str) -> Iterator[Published]:
+    """The ports of a node that belong to a way."""
+    on_overlay = service.networks or any(port.mesh for port in service.ports)
+    for port in (port for port in service.ports if ways.port_label(port) == way.at):
+        if port.mesh:
+            yield Published(port.published)
+            continue
+        for task in service.running:
+            if task.node == node and (its := ways.published_by(task, port)):
+                yield Published(its.published, its.target, GATEWAY_BRIDGE if on_overlay else "docker0")
 
 
 def _next_step(service: Service, way: Way) -> str:

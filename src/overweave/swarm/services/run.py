@@ -3,20 +3,21 @@ them."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 
-from overweave.core.errors import Refused
+from overweave.core.errors import EngineError, Refused
 from overweave.overlay.look import look
 from overweave.overlay.preflight import swarm_nodes
 from overweave.overlay.proof import place
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.session import Session
 from overweave.remote.facts.engine import Engine
-from overweave.remote.facts.swarm.services import Port
 
 from . import causes, large
 from . import probe as services
 from .matrix import MESH_PORT, NEEDS_IPVS, ServiceProof
+from .published import Published
 from .site import Site, site_of
 
 
@@ -36,24 +37,38 @@ def prove(session: Session) -> ServiceProof:
     if not nodes:
         why, fix = next(iter(site.closed.values()))
         raise Refused(why, hint=fix)
-    addresses = {name: site.addresses[name] for name in nodes.values()}
-    engines = {n: engine for n in addresses if isinstance(engine := facts.hosts[n].engine, Engine)}
+    engines = {n: engine for n in nodes.values() if isinstance(engine := facts.hosts[n].engine, Engine)}
     containers = place.stands(facts)
     networks = {n.id for engine in engines.values() if (n := engine.network(fleet.network.name)) is not None}
-    lacking = [name for name in addresses if name not in containers]
+    lacking = [name for name in nodes.values() if name not in containers]
     if lacking or len(networks) != 1:
         where = ", ".join(lacking or fleet.names)
         raise Refused(
             f"Overweave has no container on the network {fleet.network.name} on {where}",
             hint="run `fab deploy-overlay`, which creates the network and a container on every host",
         )
-    mesh = swarm_nodes.has_ingress(facts)
+    (network,) = networks
+    try:
+        proof = _call(session, site, nodes, network, mesh=swarm_nodes.has_ingress(facts))
+    except EngineError as e:
+        # An engine may still list an ingress network that its swarm has removed.
+        if "no ingress network is present" not in e.message:
+            raise
+        proof = _call(session, site, nodes, network, mesh=False)
+    return replace(proof, seconds=session.clock.monotonic() - started)
+
+
+def _call(
+    session: Session, site: Site, nodes: Mapping[str, str], network: str, *, mesh: bool
+) -> ServiceProof:
+    fleet, containers = session.fleet, place.stands(site.facts)
+    addresses = {name: site.addresses[name] for name in nodes.values()}
     with services.running(
         session.hosts,
         site.manager,
         nodes,
         image=fleet.images.probe,
-        network_id=networks.pop(),
+        network_id=network,
         clock=session.clock,
         cancel=session.cancel,
         progress=session.progress,
@@ -75,13 +90,11 @@ def prove(session: Session) -> ServiceProof:
             left_out={name: "; ".join(why) for name, why in site.closed.items()},
         )
         # Now, while the firewalls have the engines' rules for these ports.
-        proof = _explained(session, site, running, proof) if proof.red else proof
-    return replace(proof, seconds=session.clock.monotonic() - started)
+        return _explained(session, site, running, proof) if proof.red else proof
 
 
 def _explained(session: Session, site: Site, running: services.Running, proof: ServiceProof) -> ServiceProof:
-    mesh = [Port("tcp", services.PORT, running.mesh, mesh=True)] if running.mesh else []
-    mesh += [Port("tcp", services.LARGE_PORT, running.large, mesh=True)] if running.large else []
-    ports = {h: [Port("tcp", services.PORT, port, mesh=False), *mesh] for h, port in running.ports.items()}
+    mesh = [Published(port) for port in (running.mesh, running.large) if port]
+    ports = {host: [Published(port, services.PORT), *mesh] for host, port in running.ports.items()}
     without = causes.without_ipvs(session) if any(kind in NEEDS_IPVS for _, kind in proof.red) else ()
     return replace(proof, without_ipvs=without, dropped=causes.firewalls(session, site, ports, without))
