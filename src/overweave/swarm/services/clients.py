@@ -70,18 +70,25 @@ def _spot(session: Session, host: str, container: str, network_id: str) -> Spot 
 def _started(
     session: Session, site: Site, service: str, network_id: str, hosts: Collection[str]
 ) -> dict[str, Spot | str]:
-    last: dict[str, services.Task] = {}
+    seen: set[str] = set()
+    now: dict[str, services.Task] = {}
 
     def settled() -> bool:
+        nonlocal now
         tasks = services.inspect(session.hosts[site.manager].engine, service).tasks
         now = {site.nodes.get(task.node, ""): task for task in tasks}
-        last.update(now)
+        seen.update(now)
         # A task that has failed is no longer listed.
-        return all(host in last and not (host in now and now[host].waits) for host in hosts)
+        return all(host in seen and not (host in now and now[host].waits) for host in hosts)
 
     def place(host: str) -> Spot | str:
-        task = last.get(host)
-        spot = _spot(session, host, task.container, network_id) if task and not task.waits else None
+        task = now.get(host)
+        if task and task.waits:
+            return (
+                f"the client there is still '{task.waits}' after {temporary.RUNNING_SECONDS:g} s: run it "
+                "again, or `fab doctor` to see whether the network is full"
+            )
+        spot = _spot(session, host, task.container, network_id) if task else None
         return spot or (
             f"no client started there: the host needs the image {session.fleet.images.probe}, which "
             "`fab deploy-overlay` brings, and the network needs two free addresses"

@@ -145,8 +145,14 @@ def judge(way: Planned, placed: Placed, done: Round) -> Way:
             return judge_name(heard.names.get(attempt.name, ()), attempt.expected)
         return worst({door.label: at(door, heard) for door in attempt.doors})
 
+    # Some engines rewrite a host's calls to itself, which says nothing about real clients.
     arrived = {
-        host: [k for door in its.doors for k in done.heard[its.spot].knocks[door.to] if k.task and k.answer]
+        host: [
+            k
+            for door in its.doors
+            for k in done.heard[its.spot].knocks[door.to]
+            if k.task and k.answer and k.source != door.to[0]
+        ]
         for host, its in way.attempts.items()
         if isinstance(its, Attempt)
     }

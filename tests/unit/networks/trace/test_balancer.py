@@ -1,0 +1,55 @@
+"""The balancer's table is compared with the tasks that run."""
+
+from __future__ import annotations
+
+import pytest
+
+from overweave.networks.trace.ends import End
+from overweave.networks.trace.facts import Side
+from overweave.networks.trace.through_balancer import BALANCER, BalancerSandbox, virtual_hop
+from overweave.remote.facts.containers import Endpoint
+from overweave.remote.facts.swarm.balancer import parse_balancer
+from overweave.remote.facts.swarm.services import Service, Task
+
+# Of Docker 26.1.5 on Debian 13.
+TABLE = """\
+IP Virtual Server version 1.2.1 (size=4096)
+Prot LocalAddress:Port Scheduler Flags
+  -> RemoteAddress:Port Forward Weight ActiveConn InActConn
+FWM  00000102 rr
+  -> 0AF00108:0000      Masq    1      0          0
+FWM  00000103 rr
+  -> 0AF00103:0000      Masq    1      2          0
+  -> 0AF00104:0000      Masq    1      2          0
+"""
+RULES = """\
+-A INPUT -d 10.240.1.7/32 -j MARK --set-xmark 0x102/0xffffffff
+-A INPUT -d 10.240.1.2/32 -j MARK --set-xmark 0x103/0xffffffff
+"""
+
+
+@pytest.mark.parametrize(
+    ("rules", "table", "seen"),
+    [
+        (RULES, TABLE, []),
+        ("", TABLE, ["no rule marks packets for 10.240.1.2, so IPVS does not take them"]),
+        (
+            RULES,
+            TABLE.replace("04:0000      Masq    1", "04:0000      Masq    0"),
+            ["IPVS does not know web.4"],
+        ),
+        (
+            RULES,
+            f"{TABLE}  -> 0AF00109:0000      Masq    1",
+            ["IPVS sends to 10.240.1.9, where no task runs"],
+        ),
+    ],
+)
+def test_it_has_every_task_and_no_other(rules, table, seen):
+    endpoint = Endpoint("back", "n", "e", "10.240.1.6", 24, "", "")
+    sandbox = BalancerSandbox("a", BALANCER, "e", "", True, 0, "", (endpoint,))
+    at = End(sandbox, endpoint, Side("a", None, None, {}, ""))
+    tasks = tuple(Task(f"web.{n}", "", addresses={"n": f"10.240.1.{n}"}) for n in (3, 4))
+    web = Service("web", virtual={"n": "10.240.1.2"}, tasks=tasks)
+    hop = virtual_hop(at, web, parse_balancer("10.240.1.2", rules, table, "1\n"))
+    assert [problem.seen for problem in hop.problems] == seen
