@@ -133,7 +133,9 @@ def test_a_users_service_is_proven_from_every_host_and_notices_nothing(shop):
     )
     names, values = (line.split() for line in table.splitlines() if line.startswith("Tcp:"))
     counts = dict(zip(names, values, strict=True))
-    assert (counts["InSegs"] != "0", counts["PassiveOpens"]) == (True, "0"), "no connection was completed"
+    assert counts["InSegs"] != "0"
+    # If it served as the client, it has both ends of the connections to the engine's DNS.
+    assert counts["PassiveOpens"] == counts["ActiveOpens"], "no call became a connection"
 
 
 @pytest.mark.long
@@ -253,6 +255,9 @@ def test_the_proof_goes_on_without_a_drained_manager(shop):
 def test_a_missing_ingress_is_named_and_one_with_another_name_is_taken(swarm):
     """moby#33420, moby#40184"""
     swarm.do("host1", "docker service ls -q | xargs -r docker service rm")
+    # An engine keeps the old network if a task is still on it, and then refuses one with the same subnet.
+    tasks = "docker ps -aqf label=com.docker.swarm.task"
+    wait_for(lambda: not any(swarm.do(host, tasks) for host in HOSTS), 60, "the end of all tasks")
     wait_for(
         lambda: swarm.do("host1", "yes | docker network rm ingress >&2 && echo gone || :"), 60, "no ingress"
     )

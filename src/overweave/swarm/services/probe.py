@@ -126,7 +126,7 @@ def _await_replicas(engine: Engine, created: list[str], services: Running, host:
         for service in (robin, virtual):
             tasks = {task.node: task for task in service.tasks}
             for node, name in services.nodes.items():
-                if why := tasks[node].waits if node in tasks else "no task yet":
+                if why := tasks[node].waits if node in tasks else "its task failed, or was never made":
                     waiting.setdefault(name, why)
                 elif service is robin:
                     services.ports[name] = next((port.published for port in tasks[node].ports), 0)
@@ -139,9 +139,7 @@ def _await_replicas(engine: Engine, created: list[str], services: Running, host:
         wait_until(all_run, what="replicas run", seconds=RUNNING_SECONDS, clock=clock, host=host)
     except DeadlineExceeded as e:
         e.message = f"not all replicas run after {RUNNING_SECONDS:g} s: {state}"
-        e.hint = (
-            "see `docker service ps` on a manager: every host needs the image, and every node must be active"
-        )
+        e.hint = "`journalctl -u docker` on that host says why; every host needs the image"
         raise
 
 
