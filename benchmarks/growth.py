@@ -1,4 +1,4 @@
-"""How the tool's own work grows with the fleet, on simulated hosts: `python -m benchmarks.growth`."""
+"""How the tool's own work grows with the fleet, on simulated hosts: `scripts/bench growth`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How long commands take before they do anything: `python -m benchmarks.startup`."""
+"""How long commands take before they do anything: `scripts/bench startup`."""
 
 from __future__ import annotations
 

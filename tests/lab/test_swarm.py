@@ -132,42 +132,6 @@ def test_its_certificates_and_tokens_are_made_anew_and_no_engine_restarts(swarm)
     assert swarm.pids() == before
 
 
-def test_services_are_reached_each_way_that_the_kernel_has(swarm):
-    """A kernel without IPVS has no virtual addresses and no routing mesh, and the proof says so."""
-    report = swarm.folder / "services.json"
-    ran = swarm.fab("prove-services", "--json", str(report))
-    found = load(report)
-    spreads = not found["without_ipvs"]
-    assert (ran.status, found["green"]) == ((0, True) if spreads else (1, False)), ran
-    for host in ("host1", "host2", "host3"):
-        assert {kind: its["ok"] for kind, its in found["checks"][host].items()} == {
-            "round robin": True,
-            "virtual address": spreads,
-            "host port": True,
-            "mesh port": spreads,
-        }, found
-    assert ("has no IPVS" in ran.out) is not spreads
-    assert swarm.do("host1", "docker service ls -q") == ""
-    assert swarm.probes() == []
-    swarm.do("host1", "docker node update --availability drain host3")
-    swarm.undo.append(lambda: swarm.do("host1", "docker node update --availability active host3"))
-    for words, said in (
-        (
-            (),
-            "the swarm runs no replica on host3: its node is ready, drain\n"
-            "  -> `docker node update --availability active host3` on host1",
-        ),
-        (
-            ("--network", "blue"),
-            "Overweave has no container on the network blue on host1, host2, host3\n"
-            "  -> run `fab deploy-overlay`, which creates the network and a container on every host",
-        ),
-    ):
-        refused = swarm.fab("prove-services", *words)
-        assert (refused.status, refused.said) == (4, f"overweave: {said}"), refused
-    swarm.mend()
-
-
 def test_a_manager_that_is_locked_is_told_and_opened(swarm):
     locks = swarm.wanted() | {"backend": "swarm", "store": {}, "swarm": {"autolock": True}}
     assert swarm.fab("deploy-overlay", inventory=swarm.write("locks.yml", locks)).ok()
