@@ -131,8 +131,10 @@ class _Connection(paramiko.ServerInterface):
         return paramiko.OPEN_SUCCEEDED
 
     def _accept(self) -> None:
+        # paramiko closes a channel that nobody holds, maybe before its command has come.
+        held = []
         while not self._transport.is_alive() or self._transport.is_active():
-            channel = self._transport.accept(1)
+            held.append(channel := self._transport.accept(1))
             if channel is not None and channel.get_id() in self._forwarded:
                 server = self._forwarded.pop(channel.get_id())
                 _carry(channel.recv, server.sendall, server.close)
