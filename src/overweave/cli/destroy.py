@@ -108,7 +108,7 @@ def _advising_dead(wanted: Fleet, dead: Sequence[str]) -> Iterator[None]:
         if left and len(left) < len(wanted.names):
             e.also = [
                 *(line for line in e.also if not line.startswith("->")),
-                destroy.if_gone([*dead, *silent], left),
+                destroy.if_gone(wanted.network.name, [*dead, *silent], left),
             ]
         raise
 

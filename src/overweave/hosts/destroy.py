@@ -71,7 +71,7 @@ def make_teardown(session: Session, facts: FleetFacts, *, alone: bool = False) -
         return _make_teardown(session, facts, alone=alone)
     except (Refused, FleetError) as e:
         if not alone and (addresses_ := absent(facts)):
-            e.also.append(if_gone(list(addresses_), session.fleet.names))
+            e.also.append(if_gone(session.fleet.network.name, list(addresses_), session.fleet.names))
         raise
 
 
@@ -93,9 +93,11 @@ def absent(facts: FleetFacts) -> dict[str, int]:
     return {address: known[address] for address in sorted(known.keys() - own) if ipv4(address)}
 
 
-def if_gone(dead: Sequence[str], left: Sequence[str]) -> str:
+def if_gone(network: str, dead: Sequence[str], left: Sequence[str]) -> str:
     """The advice for hosts that may never come back."""
-    command = shlex.join(("fab", "destroy-overlay", "--dead", ",".join(dead), "-H", ",".join(left)))
+    command = shlex.join(
+        ("fab", "destroy-overlay", "--network", network, "--dead", ",".join(dead), "-H", ",".join(left))
+    )
     return f"-> if {some(dead)} {'are' if dead[1:] else 'is'} gone for good: `{command}`"
 
 
