@@ -42,9 +42,9 @@ def test_the_command_that_is_named_leaves_nothing(engine, carriers, dead, tmp_pa
             swarms.run(bed, name, f"app-{name}")
         drill.off([bed.lab.host(name) for name in dead.split(",")])
 
-        refused = bed.fab("destroy-overlay", "--yes")
+        refused = bed.run("destroy-overlay", "--yes", "--inventory", str(bed.inventory))
         (command,) = (one for one in swarms.commands(refused) if one.startswith("fab "))
         words = (*shlex.split(command)[1:], "--yes")
-        bed.fab(*words, seconds=400).ok()
+        bed.run(*words, seconds=400).ok()
         assert {bed.do(host.name, LEFT) for host in bed.hosts if host.running} == {"inactive\n"}
-        assert bed.fab(*words).ok().out.startswith("nothing to do")
+        assert bed.run(*words).ok().out.startswith("nothing to do")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -53,7 +54,7 @@ def destroy_overlay(
     if not wanted.hosts:
         raise UsageError("--dead names all hosts", hint="then nothing is left to remove")
     with (
-        _advising_dead(wanted, names),
+        _advising_dead(wanted, names, hosts["inventory"]),
         run.session_of(
             c,
             wanted,
@@ -98,7 +99,7 @@ def _dead_host(c: FleetContext, name: str, inventory: str | None, progress: run.
 
 
 @contextlib.contextmanager
-def _advising_dead(wanted: Fleet, dead: Sequence[str]) -> Iterator[None]:
+def _advising_dead(wanted: Fleet, dead: Sequence[str], inventory: str | None) -> Iterator[None]:
     """Advise one command for hosts that can't be reached, instead of one for each."""
     try:
         yield
@@ -110,6 +111,10 @@ def _advising_dead(wanted: Fleet, dead: Sequence[str]) -> Iterator[None]:
                 *(line for line in e.also if not line.startswith("->")),
                 destroy.if_gone(wanted.network.name, [*dead, *silent], left),
             ]
+        if inventory:
+            # Another inventory may have other machines of these names.
+            named = f"destroy-overlay --inventory {shlex.quote(inventory)} --network"
+            e.also = [line.replace("destroy-overlay --network", named) for line in e.also]
         raise
 
 
