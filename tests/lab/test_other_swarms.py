@@ -250,3 +250,14 @@ def test_it_is_joined_proven_watched_and_left_as_it_was(name, tmp_path):
         bed.fab("destroy-overlay", *NAMED, "--yes").ok()
         after = swarms.seen(bed)
         assert (missed(before, after), missed(after, before)) == ([], [])
+
+
+def test_a_red_service_is_not_blamed_on_rules_that_keep_the_gossip_off_the_data_path(tmp_path):
+    rule, report = "INPUT -p udp -m udp --dport 4789 -j DROP", tmp_path / "report.json"
+    with swarms.hosts_with("28", tmp_path, hosts=3) as bed:
+        data_path_on_a_network_of_its_own(bed)
+        bed.deploy().ok()
+        bed.do("host2", f"iptables -I {rule}")
+        assert bed.fab("prove-services", "--json", str(report)).status == 1
+        (blamed,) = (cause for cause in load(report)["causes"] if " drops " in cause)
+        assert blamed.startswith(f"on host2, `-A {rule}`")

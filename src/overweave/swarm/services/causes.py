@@ -10,6 +10,7 @@ from overweave.core.parallel import each
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import Advertise, addresses, vxlan_port
 from overweave.overlay.session import Session
+from overweave.overlay.swarm_mode.endpoints import control_addresses
 from overweave.remote.facts import firewall
 from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.question import ask_all
@@ -59,11 +60,12 @@ def firewalls(
     """
     ports = {host: [p for p in its if p.target or host not in no_mesh] for host, its in ports.items()}
     chosen, _ = addresses(site.facts)
-    own = (("udp", vxlan_port(site.facts)), ("tcp", GOSSIP_PORT), ("udp", GOSSIP_PORT))
+    control = control_addresses(site.facts)
+    frames, gossip = [("udp", vxlan_port(site.facts))], [("tcp", GOSSIP_PORT), ("udp", GOSSIP_PORT)]
 
     def look(host: str) -> list[str]:
         rules = ask_all(session.hosts[host], firewall.QUESTION)[firewall.QUESTION]
-        dropped = list(_dropped(host, rules, chosen, own, ports))
+        dropped = [*_dropped(host, rules, chosen, frames, ports), *_dropped(host, rules, control, gossip, {})]
         return list(_sentences(host, rules, chosen[host], dropped))
 
     found = each(chosen, look, cancel=session.cancel).values
