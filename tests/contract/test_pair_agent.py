@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+import signal
 
 import pytest
 from tests.contract.spaces import NETWORK, ONE, PREFIX, THREE, TWO, must
@@ -15,7 +16,7 @@ from overweave.lab.waiting import wait_for
 from overweave.remote.facts.between.agent import SECONDS, Agent, End
 from overweave.remote.facts.between.measure import measure
 from overweave.remote.facts.between.paths import Listen
-from overweave.remote.facts.between.report import Port
+from overweave.remote.facts.between.report import BYE, DONE, HOST, READY, Port
 
 pytestmark = pytest.mark.lab
 
@@ -281,6 +282,29 @@ def test_nothing_is_left_when_it_ends_without_a_word(spaces, end):
     wait_for(lambda: not any(os.path.exists(f"/proc/{c}") for c in children), 10, "the end of the child")
     with contextlib.suppress(OSError):
         agent.close()
+
+
+def test_a_host_that_is_too_busy_to_read_loses_no_echoes_of_a_large_fleet(spaces):
+    cancel = Cancel()
+    sender, busy = (
+        Agent(spaces[name], End(number, spaces[name].address), token="ab" * 8, vni=99, mtu=1500, vxlan=4789)
+        for number, name in enumerate((ONE, TWO))
+    )
+
+    def order(agent, *lines, until):
+        agent.tell(lines)
+        assert agent.listen(lambda report: (HOST, until) in report.said, 20, SystemClock(cancel), cancel)
+
+    with contextlib.closing(sender), contextlib.closing(busy):
+        order(busy, "prepare", until=READY)
+        order(sender, "prepare", until=READY)
+        spaces[TWO].process.send_signal(signal.SIGSTOP)
+        try:
+            order(sender, *(f"peer {n} {spaces[TWO].address}" for n in range(1, 400)), "go", until=DONE)
+        finally:
+            spaces[TWO].process.send_signal(signal.SIGCONT)
+        order(busy, "end", until=BYE)
+    assert busy.report.arrived_echoes[HOST, 0].count == sender.report.echoes[HOST, 1].sent >= 10
 
 
 def test_it_ends_by_itself_when_nobody_ends_it(spaces):

@@ -37,6 +37,13 @@ sub after {
 
 sub nonblocking { fcntl $_[0], Fcntl::F_SETFL(), Fcntl::O_NONBLOCK() | fcntl $_[0], Fcntl::F_GETFL(), 0 }
 
+# What a full socket drops looks like loss on the way. True if it got the room: SO_RCVBUF alone gives 400 KB on most
+# hosts, and SO_RCVBUFFORCE (33) is refused inside a user namespace.
+sub make_room {
+    setsockopt $_[0], SOL_SOCKET, SO_RCVBUF, 8 << 20;
+    return setsockopt $_[0], SOL_SOCKET, 33, 8 << 20;
+}
+
 sub forget { my $n = fileno $_[0]; delete $read{$n}; delete $write{$n}; close $_[0] }
 
 sub checksum {

@@ -28,7 +28,7 @@ my @filter = (
 );
 my $code = join '', map { pack 'S C C L', @$_ } @filter;
 setsockopt $raw, SOL_SOCKET, 26, pack 'S x![L!] P', scalar @filter, $code;    # SO_ATTACH_FILTER
-setsockopt $raw, SOL_SOCKET, SO_RCVBUF, 1 << 20;
+make_room($raw);
 report('ready', @paths);
 while (1) {
     my $in = '';

@@ -69,7 +69,7 @@ socket my $raw, AF_INET, SOCK_RAW, IPPROTO_TCP or fail('no raw socket');
 my $code = join '', map { pack 'S C C L', @$_ }
     [ 0xb1, 0, 0, 0 ], [ 0x50, 0, 0, 13 ], [ 0x45, 0, 1, $SYN | $RST ], [ 0x06, 0, 0, 100 ], [ 0x06, 0, 0, 0 ];
 setsockopt $raw, SOL_SOCKET, 26, pack 'S x![L!] P', 5, $code;    # SO_ATTACH_FILTER
-setsockopt $raw, SOL_SOCKET, SO_RCVBUF, 1 << 20;
+make_room($raw);
 nonblocking($raw);
 while (my @some = splice @knocks, 0, $AT_ONCE) {
     my %waiting = map { prepare(@$_) } @some;

@@ -15,7 +15,7 @@
 my ($program, $role, $token, $me, $address, $vni, $mtu, $vxlan, $seconds) = @ARGV;
 alarm $seconds;
 my $full = $role eq 'vxlan' ? $mtu - 50 : $mtu;    # bytes of the largest packet that has to pass
-my (%peer, %forwarded, @hold, @probe, %came, %seen, %echo, $icmp, $inner, $started);
+my (%peer, %forwarded, @hold, @probe, %came, %seen, %echo, $icmp, $roomy, $inner, $started);
 my @ladder = grep { $_ <= $full } ($full, 8951, 8901, 8500, 4352, 2304, 1550, 1500, 1492, 1484, 1480,
     1476, 1472, 1468, 1464, 1460, 1454, 1450, 1446, 1442, 1438, 1434, 1430, 1426, 1422, 1420, 1418, 1414,
     1412, 1410, 1406, 1402, 1400, 1398, 1396, 1392, 1390, 1384, 1380, 1372, 1370, 1360, 1350, 1342, 1330,
@@ -150,25 +150,39 @@ sub open_icmp {
     socket $icmp, AF_INET, SOCK_RAW, 1 or return 0;
     bind $icmp, pack_sockaddr_in(0, inet_aton($address)) or return 0 if $role eq 'host';
     setsockopt $icmp, 0, 10, 3;                    # IP_MTU_DISCOVER, IP_PMTUDISC_PROBE: never cut up
-    setsockopt $icmp, SOL_SOCKET, SO_RCVBUF, 1 << 20;
+    $roomy = make_room($icmp);
     nonblocking($icmp);
-    $read{ fileno $icmp } = sub {
-        while (defined recv $icmp, my $packet, 65536, 0) {
-            my $header = 4 * (ord($packet) & 15);
-            my ($type, undef, $token_, $from, $to, $number) = unpack "x$header C C x6 H16 n n n", $packet;
-            next unless defined $number and $token_ eq $token;
-            if ($type == 8 and $to == $me) {
-                my $its = $seen{$from} //= { small => {}, largest => 0 };
-                $its->{small}{$number} = 1 if $number < 100;
-                $its->{largest} = length $packet if length $packet > $its->{largest};
-            }
-            elsif ($type == 0 and $from == $me and my $its = $echo{$to}) {
-                my $at = delete $its->{at}{$number} // next;
-                $number < 100 ? push @{ $its->{trips} }, now() - $at : $number < 200 ? $its->{full} = 1 : 0;
-            }
-        }
-    };
+    watch_echoes();
     return 1;
+}
+
+sub is_probing { $started and $started > 0 }
+
+# Outside its own turn it only counts what the kernel has answered, and need not wake up for each packet.
+sub watch_echoes {
+    $read{ fileno $icmp } = sub {
+        read_echoes();
+        return if is_probing() or !$roomy;
+        delete $read{ fileno $icmp };
+        after(0.5, \&watch_echoes);
+    };
+}
+
+sub read_echoes {
+    while (defined recv $icmp, my $packet, 65536, 0) {
+        my $header = 4 * (ord($packet) & 15);
+        my ($type, undef, $token_, $from, $to, $number) = unpack "x$header C C x6 H16 n n n", $packet;
+        next unless defined $number and $token_ eq $token;
+        if ($type == 8 and $to == $me) {
+            my $its = $seen{$from} //= { small => {}, largest => 0 };
+            $its->{small}{$number} = 1 if $number < 100;
+            $its->{largest} = length $packet if length $packet > $its->{largest};
+        }
+        elsif ($type == 0 and $from == $me and my $its = $echo{$to}) {
+            my $at = delete $its->{at}{$number} // next;
+            $number < 100 ? push @{ $its->{trips} }, now() - $at : $number < 200 ? $its->{full} = 1 : 0;
+        }
+    }
 }
 
 sub ping {
@@ -179,10 +193,12 @@ sub ping {
     $its->{at}{$number} = now();
     my $where = pack_sockaddr_in(0, inet_aton($role eq 'host' ? $peer{$to} : inside($to)));
     defined send $icmp, $packet, 0, $where or $number >= 100 or $its->{error} = name($! + 0);
+    read_echoes();                                 # or a round trip would include the requests to all other peers
 }
 
 sub start_echoes {
     return unless $icmp;
+    watch_echoes();
     my @peers = keys %peer;
     %echo = map { $_ => { sent => 0, trips => [], at => {}, full => 0, error => '-' } } @peers;
     for my $n (0 .. $small - 1) {
@@ -209,8 +225,8 @@ sub start_echoes {
 sub lossy { my $its = $echo{ $_[0] }; @{ $its->{trips} } < $its->{sent} }
 
 sub echoes_done {
+    return 0 if grep { $_->{sent} < $small } values %echo;
     return 1 if !$icmp or now() - $started > 0.9;
-    return 0 if now() - $started < $small * 0.008;
     for (keys %peer) { return 0 if !$echo{$_}{full} or lossy($_) }
     return 1;
 }
@@ -300,6 +316,7 @@ sub look_whether_done {
 }
 
 sub end {
+    read_echoes() if $icmp;
     report($role, 'came', $_) for keys %came;
     report($role, 'seen', $_, scalar keys %{ $seen{$_}{small} }, $seen{$_}{largest}) for keys %seen;
     # Not left to the end of the namespace: that takes its time.
@@ -322,4 +339,4 @@ sub told {
 }
 
 $SIG{PIPE} = 'IGNORE' if $role eq 'host';          # a namespace whose program ended is no reason to end
-run(\&told, \&look_whether_done, sub { $started and $started > 0 });
+run(\&told, \&look_whether_done, \&is_probing);

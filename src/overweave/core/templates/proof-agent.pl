@@ -97,7 +97,7 @@ sub first_address {
 sub open_icmp {
     socket $icmp, AF_INET, SOCK_RAW, 1 or return 0;
     setsockopt $icmp, 0, 10, 3;                    # IP_MTU_DISCOVER, IP_PMTUDISC_PROBE: never cut up
-    setsockopt $icmp, SOL_SOCKET, SO_RCVBUF, 1 << 20;
+    make_room($icmp);
     setsockopt $icmp, 255, 1, pack('L', ~1 & 0xffffffff);   # ICMP_FILTER: not the others' requests as well
     nonblocking($icmp);
     $read{ fileno $icmp } = sub {
@@ -127,6 +127,7 @@ sub ping {
     my $packet = echo_request(pack('n H16 n n n', $number, $token, $me, $to, $number), $size);
     defined send $icmp, $packet, 0, pack_sockaddr_in(0, inet_aton($where)) or $number >= 300
         or $its->{error} = name($! + 0);
+    $read{ fileno $icmp }->();                     # or a round trip would include the requests to all other peers
 }
 
 sub lossy { my $its = $echo{ $_[0] }; @{ $its->{trips} } < $its->{sent} }
@@ -165,12 +166,10 @@ sub start_series {
         after($delay, sub { $its->{full} or ping($to, 100 + int(100 * rand), $mtu, $where) });
     }
     # On loss more of them, spread: a lost packet tells nothing, five of twenty-five tell a rate.
-    for my $n (0 .. $more - 1) {
-        after(0.3 + $n * 0.02, sub {
-            $its->{more} = poor($to) unless $n;
-            ping($to, $small + $n, 84, $where) if $its->{more};
-        });
-    }
+    after(0.3, sub {
+        return unless poor($to);
+        for my $n (0 .. $more - 1) { after($n * 0.02, sub { ping($to, $small + $n, 84, $where) }) }
+    });
     datagram($to, $_) for wanted($to, 'udp') && now() - $began > 0.15 ? 0 .. $datagrams - 1 : ();
     return now();
 }
@@ -189,7 +188,7 @@ sub echoes_over {                                  # of a peer, whatever came of
 
 sub open_udp {
     socket $udp, AF_INET, SOCK_DGRAM, 0;
-    setsockopt $udp, SOL_SOCKET, SO_RCVBUF, 1 << 20;
+    make_room($udp);
     bind $udp, pack_sockaddr_in(0, inet_aton($address)) or return 0;
     nonblocking($udp);
     $read{ fileno $udp } = sub {

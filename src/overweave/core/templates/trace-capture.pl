@@ -26,7 +26,7 @@ my @filter = (
 );
 my $code = join '', map { pack 'S C C L', @$_ } @filter;
 setsockopt $s, SOL_SOCKET, $SO_ATTACH_FILTER, pack 'S x![L!] P', scalar @filter, $code;
-setsockopt $s, SOL_SOCKET, SO_RCVBUF, 1 << 20;
+make_room($s);
 my $stamp = "\0" x 32;
 ioctl $s, $SIOCGSTAMP, $stamp;                     # the first time fails, and turns time stamps on
 report('ready');
