@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import queue
 import threading
 import time
@@ -18,6 +19,7 @@ V = TypeVar("V")
 WIDTH = 32
 """How many hosts are worked on at the same time. ssh in Python is limited by one core, so more threads gain
 nothing."""
+PAIRS_AT_ONCE, MOST_TURNS = 650, 16
 SOON_SECONDS = 2.0
 """After Ctrl-C, the user is told about work that takes longer than this to end."""
 ENDING_SECONDS = 30.0
@@ -119,6 +121,16 @@ def each(
         else:
             values[key] = future.result()
     return Outcome(values, errors)
+
+
+def width_among(hosts: int) -> int:
+    """How many hosts may do at once what keeps all others busy, such as probing them or joining their gossip.
+    If hosts share processors, more make each other miss deadlines."""
+    return min(WIDTH, max(PAIRS_AT_ONCE // max(hosts, 1), math.ceil(hosts / MOST_TURNS)))
+
+
+def turns_among(hosts: int) -> int:
+    return math.ceil(hosts / width_among(hosts))
 
 
 def meanwhile(work: Callable[[], V]) -> Callable[[], V]:

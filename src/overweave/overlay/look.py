@@ -6,6 +6,7 @@ import contextlib
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import TypeVar, cast
 
 from overweave.core.errors import (
@@ -228,9 +229,10 @@ def _look_at_store(session: Session) -> StoreFacts | None:
         return StoreFacts("", frozenset())
     credentials = session.credentials
     tokens = (credentials.agent, credentials.engine) if credentials else ()
+    known = [meanwhile(partial(cast(ClusterStore, store).admits, token)) for token in tokens]
     try:
         keys = store.keys(store_records.ROOT)
-        admits = all(cast(ClusterStore, store).admits(token) for token in tokens)
+        admits = all(is_known() for is_known in known)
         members = etcd_facts.members(cast(EtcdStore, store)) if session.fleet.store.in_etcd else ()
     except StoreError as e:
         if any(words in e.message for words in UNKNOWN_TOKEN):

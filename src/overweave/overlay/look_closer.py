@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
+from functools import partial
 
 from overweave.core.errors import ConnectionProblem, NoWayToPorts
-from overweave.core.parallel import each
+from overweave.core.parallel import each, meanwhile
 from overweave.overlay.cluster_store.lost_records import unrecorded_on
 from overweave.overlay.preflight.needed_ports import listens
 from overweave.overlay.preflight.path_quality import wanted_mtu
@@ -30,31 +31,24 @@ from .tunnel.survey import look_before_tunnel
 def look_closer(session: Session, facts: FleetFacts) -> FleetFacts:
     """What preflight needs to know beyond `look`: the hosts' own state, and the paths between them."""
     session.progress("", "looking at what would break, on all hosts and between them")
-    machines: dict[str, machine.Machine] = {}
-
-    def look_at(name: str) -> None:
-        machines[name] = machine.look_at_machine(session.hosts[name], facts.hosts[name], clock=session.clock)
-
-    def all_machines() -> dict[str, machine.Machine]:
-        missing = [name for name in session.fleet.names if name not in machines]
-        each(missing, look_at, cancel=session.cancel).all()
-        return {name: machines[name] for name in session.fleet.names}
-
+    machines = meanwhile(partial(look_at_machines, session, facts))
     if not session.fleet.in_swarm:
         facts = replace(facts, closed=_closed(session))
     if session.fleet.store.external:
         facts = replace(facts, external=_external(session, besides=facts.closed))
     if session.fleet.agents and not session.fleet.store.in_engine:
         facts = replace(facts, programs=_programs(session))
+    facts = _with_paths(session, facts)
+    return replace(facts, machines=machines(), remembered=remember(session, facts))
+
+
+def _with_paths(session: Session, facts: FleetFacts) -> FleetFacts:
     _, refused = addresses(facts)
     if refused:
-        return replace(facts, machines=all_machines(), remembered=remember(session, facts))
+        return facts
     if session.fleet.tunnel and (unrouted(facts) or is_stale(facts) or not connected(facts)):
-        facts = look_before_tunnel(session, facts, meanwhile=look_at)
-        return replace(facts, machines=all_machines(), remembered=remember(session, facts))
-    # The programs that measure need a while to create their devices.
-    measured = measure_paths(session, facts, mtu=wanted_mtu(facts), meanwhile=look_at)
-    return replace(facts, machines=all_machines(), pairs=measured, remembered=remember(session, facts))
+        return look_before_tunnel(session, facts)
+    return replace(facts, pairs=measure_paths(session, facts, mtu=wanted_mtu(facts)))
 
 
 def look_at_machines(session: Session, facts: FleetFacts) -> dict[str, machine.Machine]:
@@ -66,13 +60,10 @@ def look_at_machines(session: Session, facts: FleetFacts) -> dict[str, machine.M
     ).all()
 
 
-def measure_paths(
-    session: Session, facts: FleetFacts, *, mtu: int, meanwhile: Callable[[str], None] = lambda host: None
-) -> PairFacts:
+def measure_paths(session: Session, facts: FleetFacts, *, mtu: int) -> PairFacts:
     """Measure the underlay between all hosts, in both directions, with packets of up to ``mtu`` bytes.
 
-    The hosts' advertise addresses must be known. ``meanwhile`` is called for each host while its program
-    starts.
+    The hosts' advertise addresses must be known.
     """
 
     def between(own: Mapping[str, Advertise], *, ports: bool, control: bool = False) -> PairFacts:
@@ -84,7 +75,6 @@ def measure_paths(
             vxlan=vxlan_port(facts),
             clock=session.clock,
             cancel=session.cancel,
-            meanwhile=meanwhile if ports else lambda host: None,
             routers={name: (address, 0) for name, address in routers(facts, control=control).items()},
         )
 

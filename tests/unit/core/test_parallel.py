@@ -12,7 +12,7 @@ from concurrent.futures import wait as futures_wait
 import pytest
 
 from overweave.core.errors import ConnectionProblem, FleetError, Interrupted, Refused
-from overweave.core.parallel import Cancel, each
+from overweave.core.parallel import Cancel, each, turns_among
 
 SOON = 10
 
@@ -146,3 +146,8 @@ def test_cancellation_can_be_lifted_for_tidying_up():
         cancel.check()
     assert cancel.lift() is True
     cancel.check()
+
+
+def test_only_large_fleets_take_turns_and_no_more_than_sixteen():
+    assert {turns_among(hosts) for hosts in range(1, 26)} == {1}
+    assert max(turns_among(hosts) for hosts in range(1, 513)) == 16

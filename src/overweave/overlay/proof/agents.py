@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from overweave.core.errors import OverweaveError
-from overweave.core.parallel import Cancel, each
+from overweave.core.parallel import Cancel, each, turns_among, width_among
 from overweave.core.protocols import Clock, Reader
 from overweave.remote.perl_program import Program
 
@@ -92,10 +92,11 @@ def run_checks(
     )
 
 
-def lifetime(patience: float) -> int:
+def lifetime(patience: float, hosts: int) -> int:
     """Seconds after which a program ends by itself, should the connection be lost: more than all stages
     take."""
-    return math.ceil(READY_SECONDS + LIGHT_SECONDS + HEAVY_SECONDS + BYE_SECONDS + 2 * patience) + 30
+    turn = math.ceil(READY_SECONDS + LIGHT_SECONDS + HEAVY_SECONDS + BYE_SECONDS + 2 * patience)
+    return turns_among(hosts) * turn + 30
 
 
 class _Agents:
@@ -107,12 +108,17 @@ class _Agents:
         self._token = secrets.token_hex(8)
         self._numbers = {name: number for number, name in enumerate(stands)}
         self._programs: dict[str, Program[AgentReport]] = {}
-        self._introduced: tuple[str, ...] = ()
         self.reports = {name: AgentReport(self._token) for name in stands}
         self.lost: dict[str, str] = {}
 
     def start(self, readers: Mapping[str, Reader], *, mtu: int, patience: float) -> None:
-        limits = (str(mtu), str(PAYLOAD), f"{patience:g}", str(lifetime(patience)), str(AT_ONCE))
+        limits = (
+            str(mtu),
+            str(PAYLOAD),
+            f"{patience:g}",
+            str(lifetime(patience, len(self._stands))),
+            str(AT_ONCE),
+        )
 
         def start_one(name: str) -> None:
             stand = self._stands[name]
@@ -131,13 +137,11 @@ class _Agents:
     def introduce(self, wanted: Mapping[Directed, tuple[str, ...]], avoid: Sequence[str]) -> None:
         """Tell those that are ready of each other and of the checks that they are to make. None of ``avoid``
         may answer them."""
-        self._introduced = tuple(name for name in self._stands if name not in self.lost)
+        ready = tuple(name for name in self._stands if name not in self.lost)
         unwanted = [f"avoid {number} {address}" for number, address in enumerate(avoid)]
-        for name in self._introduced:
+        for name in ready:
             peers = [
-                self._peer(other, checks)
-                for other in self._introduced
-                if (checks := wanted.get((name, other), ()))
+                self._peer(other, checks) for other in ready if (checks := wanted.get((name, other), ()))
             ]
             self._programs[name].tell([*peers, *unwanted])
 
@@ -147,13 +151,16 @@ class _Agents:
 
     def order(self, what: str, *, until: str, seconds: float) -> None:
         """Give the same order to all agents, and wait until each has said ``until``."""
-        for name in self._introduced:
+
+        def order_one(name: str) -> None:
             self._programs[name].tell([what])
-        self._on_each(lambda name: self._wait(name, until, seconds))
+            self._wait(name, until, seconds)
+
+        self._on_each(order_one)
 
     def _on_each(self, work: Callable[[str], None]) -> None:
         names = [name for name in self._stands if name not in self.lost]
-        outcome = each(names, work, cancel=self._cancel)
+        outcome = each(names, work, cancel=self._cancel, width=width_among(len(names)))
         self.lost.update({name: error.message for name, error in outcome.errors.items()})
 
     def _wait(self, name: str, until: str, seconds: float) -> None:

@@ -71,7 +71,7 @@ def prove(
                 writers,
                 place.encryption if chosen else None,
                 {link.vni for namespace in before.values() for link in namespace.vxlans()},
-                seconds=agents.lifetime(choice.patience),
+                seconds=agents.lifetime(choice.patience, len(hosts)),
                 clock=clock,
                 cancel=cancel,
             )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from ipaddress import IPv4Address
 
@@ -28,11 +28,8 @@ FIND = 'for name; do echo "$name $(getent ahostsv4 "$name" | sed -n "1s/ .*//p")
 INSTALLABLE, NAMES, PATHS = "packages", "names", "paths"
 
 
-def look_before_tunnel(
-    session: Session, facts: FleetFacts, *, meanwhile: Callable[[str], None]
-) -> FleetFacts:
-    """The facts with a `Survey`, and with the ports that other programs have. ``meanwhile`` is called for
-    each host while its program starts."""
+def look_before_tunnel(session: Session, facts: FleetFacts) -> FleetFacts:
+    """The facts with a `Survey`, and with the ports that other programs have."""
     packages: dict[str, str] = {}
     found: dict[str, Mapping[str, str]] = {}
     measured: list[PairFacts] = []
@@ -43,7 +40,7 @@ def look_before_tunnel(
         elif what == NAMES:
             found.update(_look_up_endpoints(session))
         else:
-            measured.append(_measure(session, facts, meanwhile=meanwhile))
+            measured.append(_measure(session, facts))
 
     each((INSTALLABLE, NAMES, PATHS), look_at, cancel=session.cancel).all()
     (own,) = measured
@@ -77,7 +74,6 @@ def _measure(
     session: Session,
     facts: FleetFacts,
     *,
-    meanwhile: Callable[[str], None] = lambda host: None,
     routers: Mapping[str, tuple[str, int]] | None = None,
 ) -> PairFacts:
     """Measure at the port of the tunnel. Of the ports that the overlay needs inside, it is only seen whether
@@ -93,7 +89,6 @@ def _measure(
         vxlan=vxlan_port(facts),
         clock=session.clock,
         cancel=session.cancel,
-        meanwhile=meanwhile,
         routers=routers or {},
     )
 

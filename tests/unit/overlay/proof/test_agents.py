@@ -170,7 +170,7 @@ def test_everybody_is_introduced_then_light_then_heavy_then_the_end():
     ]
     program = there["b"].program
     assert (program.role, program.number, program.address) == ("proof", "1", "10.211.0.2")
-    assert program.rest == ["1450", "1048576", "3", str(lifetime(3.0)), "3"]
+    assert program.rest == ["1450", "1048576", "3", str(lifetime(3.0, 3)), "3"]
     assert len({c.program.token for c in there.values()}) == 1
     assert [c.namespace for c in there.values()] == [f"/proc/{n}/ns/net" for n in (100, 101, 102)]
 
@@ -192,7 +192,7 @@ def test_without_streams_there_is_no_heavy_stage_and_only_what_was_asked_for_is_
 def test_a_program_lives_longer_than_all_its_stages_may_take():
     for patience in (0.1, 3.0, 60.0):
         longest = READY_SECONDS + LIGHT_SECONDS + HEAVY_SECONDS + BYE_SECONDS + 2 * patience
-        assert lifetime(patience) > longest
+        assert lifetime(patience, 3) > longest
 
 
 EARLY, LATE = "its checks ended early", "its checks did not end in time"

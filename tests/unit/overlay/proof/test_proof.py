@@ -435,10 +435,10 @@ def test_a_container_that_stopped_meanwhile_is_an_error_with_its_host(fleet):
 
 def test_probes_are_removed_also_after_checks_that_fail_and_after_ctrl_c(fleet):
     def fail():
-        raise EngineError("broken", host="b")
+        raise RuntimeError("broken")
 
     fleet.hosts["b"].fate = fail
-    with pytest.raises(EngineError, match=r"^b: broken\n  -> "):
+    with pytest.raises(RuntimeError, match="broken"):
         fleet.prove()
     assert fleet.left_over() == []
     cancel = Cancel()

@@ -11,8 +11,8 @@ from .report import HOST, LIMIT, Report
 
 SECONDS = 20
 """After this time the program ends by itself, even if the connection or the operator's machine is gone."""
-SECONDS_PER_PEER = 0.5
-"""It lives longer in a large fleet, where the first program waits until the last one has started."""
+SECONDS_PER_PEER = 2
+"""It lives longer in a large fleet, where the first program waits until the last one has had its turn."""
 
 
 @dataclass(frozen=True)
@@ -30,6 +30,6 @@ class Agent(Program[Report]):
         self, reader: Reader, end: End, *, token: str, vni: int, mtu: int, vxlan: int, peers: int = 0
     ) -> None:
         """Start the program. ``vxlan`` is the UDP port for its VXLAN frames. Raises `ConnectionProblem`."""
-        seconds = SECONDS + int(SECONDS_PER_PEER * peers)
+        seconds = SECONDS + SECONDS_PER_PEER * peers
         words = (HOST, token, str(end.number), end.address, str(vni), str(mtu), str(vxlan), str(seconds))
         super().__init__(reader, "pair-agent.pl", words, Report(token), limit=LIMIT)

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MappingProxyType
 
 from overweave.core.errors import OverweaveError
-from overweave.core.parallel import Cancel, each
+from overweave.core.parallel import WIDTH, Cancel, each, width_among
 from overweave.core.protocols import Clock, Reader
 
 from .agent import Agent, End
@@ -24,6 +24,7 @@ LOWEST_VNI, HIGHEST_VNI = 16_000_000, (1 << 24) - 1
 """Engines count up from 256 or 4096, so they don't use these VNIs."""
 SECONDS = {READY: 6.0, DONE: 6.0, BYE: 3.0}
 """The longest that each stage may take, in seconds. Probes give up after 1.6 s."""
+SLACK_PER_HOST = 0.1
 
 
 def measure(
@@ -35,15 +36,13 @@ def measure(
     vxlan: int,
     clock: Clock,
     cancel: Cancel,
-    meanwhile: Callable[[str], None] = lambda name: None,
     routers: Mapping[str, tuple[str, int]] = MappingProxyType({}),
 ) -> PairFacts:
     """Measure all directed pairs of hosts. ``addresses`` has the address that each host advertises. Packets
     have up to ``mtu`` bytes, and VXLAN frames go to the UDP port ``vxlan``. A host that can't take part is no
     error: the result says why.
 
-    ``meanwhile`` is called with each host while its program gets ready. If it fails, the host does not take
-    part. ``routers``: where the others find hosts that are behind a router, as an address and the port that
+    ``routers``: where the others find hosts that are behind a router, as an address and the port that
     is forwarded, 0 for all.
     """
     token, vni = secrets.token_hex(8), LOWEST_VNI + secrets.randbelow(HIGHEST_VNI - LOWEST_VNI)
@@ -64,16 +63,17 @@ def measure(
             at = want.address or addresses[name]
             agent.tell([f"{'hear' if want.heard else 'hold'} {want.port.protocol} {want.port.number} {at}"])
         agent.tell(["prepare"])
-        meanwhile(name)
 
-    def stage(names: Iterable[str], what: str, first: Callable[[str], None]) -> None:
+    def stage(names: Iterable[str], what: str, first: Callable[[str], None], width: int = WIDTH) -> None:
         def work(name: str) -> None:
             first(name)
-            agents[name].listen(_everybody(what), SECONDS[what], clock, cancel)
+            agents[name].listen(
+                _everybody(what), SECONDS[what] + SLACK_PER_HOST * len(addresses), clock, cancel
+            )
             if (HOST, what) not in agents[name].report.said:
                 raise OverweaveError(_silence(agents[name]))
 
-        outcome = each([name for name in names if name not in lost], work, cancel=cancel)
+        outcome = each([name for name in names if name not in lost], work, cancel=cancel, width=width)
         lost.update({name: e.message for name, e in outcome.errors.items()})
 
     try:
@@ -86,9 +86,7 @@ def measure(
                 if other != name
                 for port, mode in _probes(agents[other].report, addresses[other], listens.get(other, ()))
             )
-        for name in present:
-            agents[name].tell(["go"])
-        stage(present, DONE, lambda name: None)
+        stage(present, DONE, lambda name: agents[name].tell(["go"]), width_among(len(present)))
         # No program may end before all are done, because each one answers the others.
         stage(present, BYE, lambda name: agents[name].tell(["end"]))
     finally:
