@@ -14,7 +14,6 @@ from overweave.core.model import Batch
 from overweave.core.not_asked import NotAsked, were_not_asked
 from overweave.overlay import deploy as pipeline
 from overweave.overlay import restarts
-from overweave.overlay import validate as overlay_validate
 from overweave.overlay.doctor.silent import silent
 from overweave.overlay.proof.choice import PATIENCE, choose
 from overweave.overlay.proof.matrix import Matrix
@@ -209,6 +208,7 @@ def validate_overlay(
     """
     # Here, and not above: every other command would wait for these imports at its start.
     from overweave.networks.declared import run as declared_run
+    from overweave.overlay import validate as overlay_validate
 
     chosen = choose(check, exclude, timeout=timeout, repeat=repeat, fresh=new_containers)
     files = output_files.wanted(**proof_files)

@@ -13,15 +13,12 @@ from overweave.overlay.preflight.checks import findings
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.noted import noted
 from overweave.overlay.swarm_mode import deploy as swarm
-from overweave.remote.apply.run import apply
 from overweave.remote.apply.world import Done
 from overweave.remote.clients.image_archive import verify
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, ProvideImage
 
 from . import plan as overlay_plan
-from .changes import proven, world
-from .former_network import bring_back_anchors
 from .images import missing_archives
 from .look import look
 from .look_closer import look_closer
@@ -61,6 +58,14 @@ def deploy(
     make = partial(make_deployment, session, replace_network=replace_network, batch=batch, about=about)
     plan = first = make(facts, checked=checked)
     done = Done()
+    if not plan and noted(session, facts):
+        return Deployment(plan, done, None, facts)
+    # Here, and not above: a run with nothing to do would wait for sixty modules.
+    from overweave.remote.apply.run import apply
+
+    from .changes import proven, world
+    from .former_network import bring_back_anchors
+
     for _ in range(ROUNDS):
         if not plan:
             break
@@ -77,8 +82,7 @@ def deploy(
         plan = make(facts)
     if plan:
         raise still_different(plan)
-    matrix = None if not first and noted(session, facts) else proven(session, facts)
-    return Deployment(first, done, matrix, facts)
+    return Deployment(first, done, proven(session, facts), facts)
 
 
 def preflight(session: Session, *, replace_network: bool = False) -> tuple[Preflight, FleetFacts]:

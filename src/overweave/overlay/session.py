@@ -25,7 +25,6 @@ from overweave.core.waiting import SystemClock
 from overweave.remote.audit import Audit, Run, Silent
 from overweave.remote.certificates import Authority, Issuer
 from overweave.remote.clients import etcd as etcd_http
-from overweave.remote.clients.consul import ConsulHttp
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.clients.tls import TlsStream
 from overweave.remote.facts.credentials import Credentials
@@ -148,6 +147,9 @@ class Session:
     def store(self, at: str = "") -> ClusterStore:
         """A store in Consul, reached through a host that runs it: ``at``, or any. An external store is
         reached from that host. Raises `Refused` if the store is in etcd."""
+        # Here, and not above: a look at a swarm need not wait for py-consul.
+        from overweave.remote.clients.consul import ConsulHttp
+
         if self.fleet.store.in_etcd:
             raise _no_consul()
         host = self.hosts[at or self.serving]

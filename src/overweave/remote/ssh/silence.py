@@ -11,6 +11,7 @@ import contextlib
 import errno
 import os
 import select
+import socket
 from collections.abc import Callable
 from typing import Any
 
@@ -23,6 +24,7 @@ SILENCE_SECONDS = 15.0
 QUESTIONS = 3
 """How many questions are sent in that time, the first after a third of it."""
 
+READS_OF_A_LOGIN = 60
 FIRST_WORDS = 200
 """How many of the first bytes are kept. An sshd that refuses a connection may say why."""
 
@@ -48,6 +50,7 @@ class Watched:
         self._patience = 0.0
         self._quiet = self._stuck = 0.0
         self._asked = 0
+        self._hurried = READS_OF_A_LOGIN
         self._ask: Callable[[], None] | None = None
         self.first_words = b""
         """The first bytes from the other end, or those of a ProxyCommand that ends without any."""
@@ -61,6 +64,7 @@ class Watched:
         self.beneath.settimeout(seconds)
 
     def recv(self, size: int) -> bytes:
+        self._acknowledge_at_once()
         try:
             data: bytes = (self._pipes or self.beneath).recv(size)
         except TimeoutError:
@@ -94,6 +98,14 @@ class Watched:
         """It may be closed already."""
         with contextlib.suppress(EOFError, OSError, paramiko.SSHException):
             self.beneath.close()
+
+    def _acknowledge_at_once(self) -> None:
+        """Until its first session, sshd holds a second message back until the first is acknowledged, which
+        Linux delays by 40 ms. The kernel forgets this option again and again."""
+        if self._hurried and isinstance(self.beneath, socket.socket) and hasattr(socket, "TCP_QUICKACK"):
+            self._hurried -= 1
+            with contextlib.suppress(OSError):
+                self.beneath.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
     def _nothing_came(self) -> None:
         if self._ask is None:

@@ -18,6 +18,8 @@ OPEN_SECONDS = 10.0
 """A host may take so long to open a channel. paramiko would wait for an hour. A jump host that connects to a
 host that is gone takes minutes to give up."""
 
+CIPHERS: tuple[str, ...] = paramiko.Transport._preferred_ciphers  # type: ignore[attr-defined]
+
 PROHIBITED, CONNECT_FAILED = 1, 2
 """Why sshd opens no channel (RFC 4254, 5.1): its settings forbid it, or nothing answers. One session too many
 gets the second reason, too."""
@@ -40,6 +42,8 @@ class NotOpened(paramiko.ChannelException):
 
 class OrderedTransport(paramiko.Transport):
     _channel_handler_table: ClassVar = paramiko.Transport._channel_handler_table | HANDLERS  # type: ignore[attr-defined]
+    # paramiko has GCM last, behind 3DES. It needs no second pass over the data for a MAC.
+    _preferred_ciphers = tuple(sorted(CIPHERS, key=lambda name: "gcm" not in name))
 
     last_words = ""
     """Why the host hung up, if it said so."""
