@@ -140,6 +140,9 @@ class FakeHost:
             raise CommandFailed(str(change), result.status, result.output, host=self.host.name)
         return result
 
+    def do_all(self, changes):
+        return (self.do(change) for change in changes)
+
     def start(self, command):
         self._connected()
         ours, its = socket.socketpair()

@@ -96,6 +96,18 @@ def test_a_change_gives_its_result(place):
     assert (result.command, result.status, result.stdout, result.stderr) == (command, 0, "out", "err")
 
 
+def test_of_several_changes_none_runs_after_one_that_fails(place):
+    trace = "/tmp/overweave-several"
+    script = 'mkdir -p "${1%/*}"; cat >> "$1"; echo "$2"; exit "$2"'
+    results = place.writer.do_all(
+        [change_script(script, trace, status, stdin=status.encode()) for status in "00300"]
+    )
+    assert [next(results).stdout, next(results).stdout] == ["0\n", "0\n"]
+    with pytest.raises(CommandFailed, match="exit code 3"):
+        next(results)
+    assert place.writer.do(change_script('cat "$1"; rm "$1"', trace)).stdout == "003"
+
+
 def test_a_change_that_fails_raises_with_all_it_said(place):
     command = change_script('printf "%s\\n" 1 2 3 4 5 6; echo why >&2; exit 3')
     with pytest.raises(CommandFailed) as caught:

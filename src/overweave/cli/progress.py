@@ -43,7 +43,8 @@ class Progress:
     def sent(self, record: Record) -> None:
         """Show what was sent to a host, if --verbose is given. The log of the run has all of it."""
         if self._timeline:
-            self._timeline.answered(record.host, self.seconds, last=record.outcome == STEP_DONE)
+            step = record.what if record.outcome == STEP_DONE else ""
+            self._timeline.answered(record.host, self.seconds, ends=step)
         if self._loudness is Loudness.VERBOSE:
             self._show(record.host, f"{record.what} = {record.outcome}, {record.seconds:.3f} s")
 

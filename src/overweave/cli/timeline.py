@@ -32,17 +32,18 @@ class Timeline:
         self._of_fleet: Span | None = None
 
     def begin(self, host: str, what: str, now: float) -> None:
-        """Note a line of progress. One that continues the last, as in "upload: 25 %", begins nothing."""
+        """Note a line of progress. One that continues a step, as in "upload: 25 %", begins nothing."""
         with self._lock:
             if self._of_fleet:
                 self._of_fleet.end = now
             lane = self.lanes.setdefault(host, [])
-            if not (lane and what.startswith(f"{lane[-1].what}: ")):
+            if not any(what.startswith(f"{span.what}: ") for span in lane if not span.done):
                 lane.append(Span(what, now, now))
             self._of_fleet = None if host else lane[-1]
 
-    def answered(self, host: str, now: float, *, last: bool = False) -> None:
-        """``last`` ends the host's step. What it answers then, such as a join token, is for another's."""
+    def answered(self, host: str, now: float, *, ends: str = "") -> None:
+        """``ends``: a step that is done. What its host answers then, such as a join token, is for
+        another's."""
         with self._lock:
             if fleet := self._of_fleet:
                 fleet.end = now
@@ -51,6 +52,8 @@ class Timeline:
             lane = self.lanes.setdefault(host, [])
             if fleet and (not lane or lane[-1].start < fleet.start):
                 lane.append(Span(fleet.what, fleet.start, now))
-            if lane and not lane[-1].done:
-                lane[-1].end, lane[-1].done = now, last
-                lane[-1].calls += not last
+            # An upload may end after steps that began later.
+            span = next((span for span in reversed(lane) if span.what.startswith(ends)), None)
+            if span and not span.done:
+                span.end, span.done = now, bool(ends)
+                span.calls += not ends

@@ -6,7 +6,7 @@ methods raise errors from the `errors` tree, with ``host`` set.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, ParamSpec, Protocol, TypeVar
 
@@ -255,6 +255,10 @@ class Writer(Reader, Protocol):
 
     def do(self, change: Change) -> Result:
         """Run as root. Raises `CommandFailed` unless it exits with 0."""
+
+    def do_all(self, changes: Sequence[Change]) -> Generator[Result, None, None]:
+        """As `do` for one after the other, in one round trip. None runs after one that fails. They begin when
+        the first result is asked for; the caller closes the generator."""
 
     def start(self, command: Query | Change) -> Stream: ...
 

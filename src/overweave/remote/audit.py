@@ -6,9 +6,10 @@ an end was interrupted.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
@@ -39,7 +40,6 @@ FROM = "@FROM@"
 APPEND = """\
 set -e
 umask 077
-IFS= read -r line || true
 from=$4
 if [ ! "$from" ]; then
     [ -d "$1" ] || mkdir -p "$1"
@@ -65,10 +65,12 @@ if [ -e "$file" ]; then
         echo >> "$file"
     fi
 fi
-printf '%s%s%s\\n' "${line%%@FROM@*}" "$from" "${line#*@FROM@}" >> "$file"
+while IFS= read -r line; do
+    printf '%s%s%s\\n' "${line%%@FROM@*}" "$from" "${line#*@FROM@}" >> "$file"
+done
 printf %s "$from"
 """
-"""Append the line from standard input. ``$1`` is the folder, ``$2`` and ``$3`` are `ROTATE_AT` and `KEPT`,
+"""Append the lines from standard input. ``$1`` is the folder, ``$2`` and ``$3`` are `ROTATE_AT` and `KEPT`,
 ``$4`` is the address that the connection comes from, if it is known. The script prints that address."""
 
 
@@ -117,6 +119,8 @@ class Audit:
         self._lock = threading.Lock()
         self._from: dict[str, str] = {}
         self._unwritable: set[str] = set()
+        self._unsent: dict[str, list[str]] = {}
+        self._held: set[str] = set()
 
     def begin(self, host: str, plan_digest: str, steps: Sequence[str]) -> None:
         """``steps`` are those that the plan has for this host."""
@@ -131,13 +135,31 @@ class Audit:
         """After an interruption, the caller lifts the cancellation first."""
         self._append(host, END, {"outcome": outcome})
 
+    @contextlib.contextmanager
+    def together(self, host: str) -> Iterator[None]:
+        """Write the block's lines for a host at its end, in one round trip."""
+        self._held.add(host)
+        try:
+            yield
+        finally:
+            self._held.remove(host)
+            # After an interruption, they go with the line that ends the run.
+            self._cancel.check()
+            self._send(host)
+
     def _append(self, host: str, kind: str, fields: dict[str, Any]) -> None:
         if not host:
             each(self._writers, lambda name: self._append(name, kind, fields), cancel=self._cancel).all()
             return
         if host not in self._writers:
             return
-        text = line(self._now(), self._run, kind, fields)
+        self._unsent.setdefault(host, []).append(line(self._now(), self._run, kind, fields) + "\n")
+        if host not in self._held:
+            self._send(host)
+
+    def _send(self, host: str) -> None:
+        if not (text := "".join(self._unsent.pop(host, ()))):
+            return
         change = change_script(
             script("came-from.sh") + APPEND,
             FOLDER,

@@ -14,7 +14,7 @@ def test_a_host_works_until_its_last_answer_and_then_waits():
     run.begin("a", "upload", 3)
     run.answered("a", 4)
     run.begin("a", "upload: 50 %", 5)
-    run.answered("a", 6, last=True)
+    run.answered("a", 6, ends="upload")
     run.answered("a", 7)
     run.begin("", "proof", 8)
     run.answered("b", 9)
@@ -23,6 +23,16 @@ def test_a_host_works_until_its_last_answer_and_then_waits():
         "a": [Span("looking", 0, 1, 1), Span("upload", 3, 6, 1, done=True)],
         "b": [Span("looking", 0, 2, 1), Span("proof", 8, 9, 1)],
     }
+
+
+def test_an_upload_ends_after_the_files_that_were_written_beside_it():
+    run = Timeline()
+    run.begin("a", "upload", 0)
+    run.begin("a", "write", 1)
+    run.answered("a", 2, ends="write")
+    run.begin("a", "upload: 50 %", 3)
+    run.answered("a", 6, ends="upload")
+    assert run.lanes["a"] == [Span("upload", 0, 6, done=True), Span("write", 1, 2, done=True)]
 
 
 def test_of_a_thousand_hosts_the_slowest_are_drawn_and_their_words_stay_text():

@@ -22,6 +22,7 @@ from overweave.core.errors import (
 )
 from overweave.core.model import Access, Archive, Host
 from overweave.core.parallel import Cancel
+from overweave.lab.waiting import wait_for
 from overweave.remote.apply.forget_agent import GONE_SECONDS
 from overweave.remote.apply.gossip import GOSSIP_SECONDS, view
 from overweave.remote.apply.run import apply
@@ -440,6 +441,25 @@ def test_hosts_of_a_stage_work_side_by_side(hosts):
         pull = engine.pull_image
         engine.pull_image = lambda image, pull=pull: together.wait()
     assert len(hosts.do(*(ProvideImage(n, "why", "x:1") for n in "abc")).steps) == 3
+
+
+def test_files_are_written_while_an_image_comes_and_the_engine_restarts_after_both(hosts):
+    def pull(image):
+        wait_for(hosts["a"].path(DROP_IN).exists, 10, "the file")
+
+    hosts["a"].engine.pull_image = pull
+    image, file = ProvideImage("a", "why", "x:1"), WriteFile("a", "why", DROP_IN, "new")
+    restart = RestartEngine("a", "why", ())
+    assert hosts.do(image, file, restart).steps == [file, image, restart]
+
+
+@pytest.mark.parametrize(("image", "path", "made"), [("y:1", "/b", "/a /b /c"), ("x:1", "/a/b", "/a x:1")])
+def test_an_image_or_a_file_that_fails_stops_its_host_when_the_other_has_ended(hosts, image, path, made):
+    hosts["a"].engine = FakeEngine("a", registry=["x:1"])
+    files = (WriteFile("a", "why", one, "new") for one in ("/a", path, "/c"))
+    steps, done = (ProvideImage("a", "why", image), *files, RestartEngine("a", "why", ())), Done()
+    assert error_of(lambda: apply(make_plan(Stage("", steps)), hosts.world(), done)).startswith("a: ")
+    assert [str(step).split()[-1] for step in done.steps] == made.split()
 
 
 def test_an_error_stops_its_host_lets_the_others_finish_and_stops_later_stages(hosts):

@@ -246,3 +246,22 @@ def test_what_does_not_fit_is_counted():
 def test_time_is_utc():
     local = AT.astimezone(timezone(timedelta(hours=5, minutes=30)))
     assert json.loads(line(local, RUN, "end", {}))["time"] == "2026-11-21T15:00:00.123Z"
+
+
+def test_lines_that_are_written_together_keep_their_order_and_outlast_an_interruption(place):
+    cancel = Cancel()
+    log = Audit(place.hosts, RUN, cancel=cancel, warn=print)
+
+    def write(*steps):
+        with log.together("a"):
+            for step in steps:
+                log.step("a", step, audit.OK, 0)
+
+    write("one", "two")
+    assert len(place.entries("a")) == 2
+    cancel.set()
+    with pytest.raises(Interrupted):
+        write("three")
+    cancel.lift()
+    log.end("a", audit.FAILED)
+    assert [entry.get("step") for entry in place.entries("a")] == ["one", "two", "three", None]

@@ -1,6 +1,7 @@
 # Runs commands one after the other, until its input ends. Loads no module, so that it starts fast.
 # Arguments: a line to print when it is ready, and the most bytes of a command's output.
-# A request: the lengths of words and input, then the words, each ended by a NUL, then the input.
+# A request: whether it needs the one before, the lengths of words and input, then the words, each ended by a NUL,
+# then the input. If the one that it needs has failed, it does not run and gets no answer.
 # An answer: the status as wait(2) gives it, the lengths of both outputs, then these. Numbers have 32 bits.
 my ($ready, $limit) = @ARGV;
 binmode $_ for *STDIN, *STDOUT;    # PERL_UNICODE may have made them text
@@ -55,8 +56,13 @@ sub run {
 }
 
 print "$ready\n";
+my $failed;
 while (1) {
-    my ($words, $input) = map { take($_) } unpack 'N N', take(8);
+    my ($follows, @sizes) = unpack 'N N N', take(12);
+    my ($words, $input) = map { take($_) } @sizes;
+    next if $follows and $failed;
     my ($status, $out, $err) = run($input, $words =~ /([^\0]*)\0/g);
-    print pack('N N N', $status, length $out, length $err), $out, $err;
+    $failed = $status || length($out) + length($err) > $limit;
+    # If nobody listens, the run is over, and the host may be taking its changes back.
+    print pack('N N N', $status, length $out, length $err), $out, $err or exit 1;
 }

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from overweave.core.command import Secret, change_script
-from overweave.core.protocols import Writer
+from typing import assert_never
+
+from overweave.core.command import Change, Secret, change_script
 from overweave.remote.facts.before import PATH as RECORD_PATH
 from overweave.remote.facts.credentials import MODE
 from overweave.remote.steps import (
@@ -15,6 +16,7 @@ from overweave.remote.steps import (
     WriteFile,
     WriteSecret,
 )
+from overweave.remote.steps.files import FileStep
 
 from .world import World
 
@@ -92,49 +94,44 @@ true
 """
 
 
-def record_before(step: RecordBefore, world: World) -> None:
-    _write(world.writers[step.host], RECORD_PATH, step.before.text(), mode="600", folder_mode="700")
+def change_of(step: FileStep) -> Change:
+    """The one command that carries a step out."""
+    match step:
+        case RecordBefore():
+            return _write(RECORD_PATH, step.before.text(), mode="600", folder_mode="700")
+        case WriteFile(replaces=former) if former:
+            return _write(step.path, step.content, former, then=REPLACE)
+        case WriteFile():
+            return _write(step.path, step.content)
+        case WriteSecret():
+            return _write(step.path, step.content, mode=MODE, then=RELOAD if step.reload else "")
+        case RemoveFile():
+            return change_script(REMOVE, step.path, "yes" if step.with_folder else "")
+        case InstallUnit():
+            words = (word for file in step.files.items() for word in file)
+            return change_script(ENABLE_UNIT + START_UNIT, step.unit, *words)
+        case RemoveUnit():
+            return change_script(REMOVE_UNIT, step.unit, step.folder, *step.files)
+        case _:
+            assert_never(step)
 
 
-def write_file(step: WriteFile, world: World) -> None:
-    if step.replaces:
-        _write(world.writers[step.host], step.path, step.content, step.replaces, then=REPLACE)
-    else:
-        _write(world.writers[step.host], step.path, step.content)
-
-
-def write_secret(step: WriteSecret, world: World) -> None:
-    then = RELOAD if step.reload else ""
-    _write(world.writers[step.host], step.path, step.content, mode=MODE, then=then)
-
-
-def remove_file(step: RemoveFile, world: World) -> None:
-    folder = "yes" if step.with_folder else ""
-    world.writers[step.host].do(change_script(REMOVE, step.path, folder))
-
-
-def install_unit(step: InstallUnit, world: World) -> None:
-    words = (word for file in step.files.items() for word in file)
-    world.writers[step.host].do(change_script(ENABLE_UNIT + START_UNIT, step.unit, *words))
-
-
-def remove_unit(step: RemoveUnit, world: World) -> None:
-    world.writers[step.host].do(change_script(REMOVE_UNIT, step.unit, step.folder, *step.files))
+def change_files(step: FileStep, world: World) -> None:
+    world.writers[step.host].do(change_of(step))
 
 
 def _write(
-    writer: Writer,
     path: str,
     content: str | Secret,
     *more: str,
     mode: str = "644",
     folder_mode: str = "755",
     then: str = "",
-) -> None:
+) -> Change:
     """Write a file atomically: a host that loses power halfway has the old file or the new one.
 
     ``then`` runs in the same command, so this process can't end between the two. Its arguments from ``$4`` on
     are ``more``.
     """
     stdin = content if isinstance(content, Secret) else content.encode()
-    writer.do(change_script(f"{WRITE}{then}\n", path, mode, folder_mode, *more, stdin=stdin))
+    return change_script(f"{WRITE}{then}\n", path, mode, folder_mode, *more, stdin=stdin)

@@ -31,12 +31,12 @@ from .world import World
 
 ACTIONS = (
     Actions[Never]({})
-    .on(steps.RecordBefore, files.record_before)
-    .on(steps.WriteFile, files.write_file)
-    .on(steps.WriteSecret, files.write_secret)
-    .on(steps.RemoveFile, files.remove_file)
-    .on(steps.InstallUnit, files.install_unit)
-    .on(steps.RemoveUnit, files.remove_unit)
+    .on(steps.RecordBefore, files.change_files)
+    .on(steps.WriteFile, files.change_files)
+    .on(steps.WriteSecret, files.change_files)
+    .on(steps.RemoveFile, files.change_files)
+    .on(steps.InstallUnit, files.change_files)
+    .on(steps.RemoveUnit, files.change_files)
     .on(steps.TuneLink, tuning.tune_link)
     .on(steps.InstallPackages, tunnel.install_packages)
     .on(steps.RemovePackages, tunnel.remove_packages)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from overweave.core.command import change_script
 from overweave.remote.steps import TuneLink
 
-from .files import install_unit
+from .files import change_files
 from .world import World
 
 START = """\
@@ -17,5 +17,5 @@ exit 1
 
 
 def tune_link(step: TuneLink, world: World) -> None:
-    install_unit(step, world)
+    change_files(step, world)
     world.writers[step.host].do(change_script(START, step.unit))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import AbstractContextManager, closing
 from dataclasses import replace
 
@@ -131,7 +131,7 @@ class SshHost:
 
     def ask(self, *queries: Query) -> tuple[Result, ...]:
         questions = Questions(queries)
-        output = self._run(questions.command, seconds=ASK_SECONDS, questions=questions)
+        (output,) = self._run([questions.command], seconds=ASK_SECONDS, questions=questions)
         answers = questions.answers(output)
         if len(answers) < len(queries):
             said = output.stderr if questions.private else output.output
@@ -139,10 +139,17 @@ class SshHost:
         return tuple(answers)
 
     def do(self, change: Change) -> Result:
-        result = self._run(change)
-        if not result.ok:
-            raise CommandFailed(str(change), result.status, result.output, host=self._host.name)
+        (result,) = self.do_all([change])
         return result
+
+    def do_all(self, changes: Sequence[Change]) -> Generator[Result, None, None]:
+        with closing(self._run(changes)) as results:
+            for result in results:
+                if not result.ok:
+                    raise CommandFailed(
+                        str(result.command), result.status, result.output, host=self._host.name
+                    )
+                yield result
 
     def start(self, command: Query | Change) -> Stream:
         started = time.monotonic()
@@ -287,39 +294,43 @@ class SshHost:
 
     def _run(
         self,
-        command: Command,
+        commands: Sequence[Command],
         *,
         as_user: bool = False,
         seconds: float = DO_SECONDS,
         questions: Questions | None = None,
-    ) -> Result:
-        """``questions`` are those that the command asks, if it asks any."""
-        started = time.monotonic()
-        outcome, output = "broke off", ""
-        try:
-            result = self._exchange(command, as_user=as_user, seconds=seconds)
-            outcome = f"exit code {result.status}"
-            output = questions.record(result) if questions else result.output
-        except OverweaveError as e:
-            outcome = e.message
-            raise
-        finally:
-            if isinstance(command.stdin, Secret) and command.stdin.reveal():
-                output = output.replace(command.stdin.reveal(), str(command.stdin))
-            self._note(f"$ {questions.shown if questions else command.shell()}", started, outcome, output)
-        return result
-
-    def _exchange(self, command: Command, *, as_user: bool, seconds: float) -> Result:
-        end = time.monotonic() + seconds
+    ) -> Generator[Result, None, None]:
+        """The results up to the first that fails. ``questions`` are those that a single command asks."""
 
         def check() -> None:
             self._cancel.check()
-            if time.monotonic() > end:
+            if time.monotonic() > started + seconds:
                 raise self._stuck(command, seconds)
 
+        with closing(self._by_runner(commands, check, as_user=as_user)) as by_runner:
+            for command in commands:
+                started = time.monotonic()
+                outcome, output = "broke off", ""
+                try:
+                    result = self._result(command, by_runner, check, as_user=as_user)
+                    outcome = f"exit code {result.status}"
+                    output = questions.record(result) if questions else result.output
+                except OverweaveError as e:
+                    outcome = e.message
+                    raise
+                finally:
+                    if isinstance(command.stdin, Secret) and command.stdin.reveal():
+                        output = output.replace(command.stdin.reveal(), str(command.stdin))
+                    self._note(
+                        f"$ {questions.shown if questions else command.shell()}", started, outcome, output
+                    )
+                yield result
+                if not result.ok:
+                    return
+
+    def _result(self, command: Command, by_runner: Iterator[Ended], check: Check, *, as_user: bool) -> Result:
         try:
-            ended = self._by_runner(command, check, as_user=as_user)
-            ended = ended or self._by_session(command, check, as_user=as_user)
+            ended = next(by_runner, None) or self._by_session(command, check, as_user=as_user)
         except EndlessOutput:
             raise CommandFailed(str(command), 0, "its output has no end", host=self._host.name) from None
         except (paramiko.SSHException, EOFError, OSError) as e:
@@ -329,13 +340,15 @@ class SshHost:
         out, err = (said.decode(errors="replace") for said in (ended.out, ended.err))
         return Result(command, ended.status, out, err)
 
-    def _by_runner(self, command: Command, check: Check, *, as_user: bool) -> Ended | None:
-        whole = command if as_user else Command((*self._sudo, *command.words))
-        shown = str(whole)
-        self._encode("".join(whole.words), shown)
+    def _by_runner(
+        self, commands: Sequence[Command], check: Check, *, as_user: bool
+    ) -> Generator[Ended, None, None]:
+        sudo = () if as_user else self._sudo
         password = f"{self._password.reveal()}\n" if self._password and not as_user else ""
-        stdin = password.encode() + command.stdin_bytes()
-        return self._runner.run(whole.words, stdin, lambda line: self._session(line, shown), check)
+        whole = [Command((*sudo, *c.words), password.encode() + c.stdin_bytes()) for c in commands]
+        for command in whole:
+            self._encode("".join(command.words), str(command))
+        yield from self._runner.run(whole, lambda line: self._session(line, str(whole[0])), check)
 
     def _by_session(self, command: Command, check: Check, *, as_user: bool) -> Ended:
         with closing(self._execute(command, as_user=as_user)) as channel:
@@ -389,7 +402,8 @@ class SshHost:
 
     def _become_root(self, user: str) -> None:
         def run(command: Command) -> Result:
-            return self._run(command, as_user=True, seconds=ASK_SECONDS)
+            (result,) = self._run([command], as_user=True, seconds=ASK_SECONDS)
+            return result
 
         try:
             self._sudo = become_root(run, user, self._given_password)

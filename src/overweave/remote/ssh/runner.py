@@ -1,6 +1,6 @@
 """Runs commands through one program that stays on a host for the length of the connection.
 
-A session for each command takes three round trips and a login shell. This takes one round trip:
+A session for each command takes three round trips and a login shell. This takes one for many commands:
 docs/decisions/0017-one-session-for-commands.md.
 """
 
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
 from contextlib import suppress
 
 import paramiko
@@ -20,8 +20,8 @@ from .exchange import CHUNK, KILLED, OUTPUT_LIMIT, TICK_SECONDS, Check, Ended, E
 from .login_noise import NOISE_LIMIT, before_mark
 from .relays import PERL
 
-REQUEST, ANSWER = struct.Struct("!II"), struct.Struct("!III")
-"""The heads of messages: see templates/run-commands.pl."""
+HEAD = struct.Struct("!III")
+"""The head of a request, and of an answer: see templates/run-commands.pl."""
 
 OpenSession = Callable[[str], paramiko.Channel]
 """Lets the login shell run a line."""
@@ -36,21 +36,28 @@ class Runner:
         self._busy = threading.Lock()
         self._possible = True
 
-    def run(self, words: Sequence[str], stdin: bytes, session: OpenSession, check: Check) -> Ended | None:
-        """None if the command was not started, because another one runs, or the host can't run the program.
+    def run(
+        self, commands: Sequence[Command], session: OpenSession, check: Check
+    ) -> Generator[Ended, None, None]:
+        """Send all commands at once, and yield how each ends, up to the first that fails. Starts and yields
+        nothing if another command runs, or the host can't run the program.
 
         Raises `EndlessOutput`, the errors of paramiko, and those of ``session`` and ``check``.
         """
         if not self._possible or not self._busy.acquire(blocking=False):
-            return None
+            return
+        awaited = len(commands)
         try:
-            channel = self._ready(session, check)
-            return _run(channel, words, stdin, check) if channel else None
-        except BaseException:
-            # Its answer may still come, and must not be taken for that of the next command.
-            self._close()
-            raise
+            if channel := self._ready(session, check):
+                _send(channel, b"".join(_request(c, follows=n > 0) for n, c in enumerate(commands)), check)
+                while awaited:
+                    ended = _answer(channel, check)
+                    awaited = 0 if ended.status else awaited - 1
+                    yield ended
         finally:
+            if awaited:
+                # An answer may still come, and must not be taken for that of the next command.
+                self._close()
             self._busy.release()
 
     def _ready(self, session: OpenSession, check: Check) -> paramiko.Channel | None:
@@ -81,15 +88,22 @@ class Runner:
                 channel.close()
 
 
-def _run(channel: paramiko.Channel, words: Sequence[str], stdin: bytes, check: Check) -> Ended:
-    joined = "".join(f"{word}\0" for word in words).encode()
-    request, sent = REQUEST.pack(len(joined), len(stdin)) + joined + stdin, 0
-    while sent < len(request):
+def _request(command: Command, *, follows: bool) -> bytes:
+    words, stdin = "".join(f"{word}\0" for word in command.words).encode(), command.stdin_bytes()
+    return HEAD.pack(follows, len(words), len(stdin)) + words + stdin
+
+
+def _send(channel: paramiko.Channel, data: bytes, check: Check) -> None:
+    sent = 0
+    while sent < len(data):
         try:
-            sent += channel.send(request[sent : sent + CHUNK])
+            sent += channel.send(data[sent : sent + CHUNK])
         except TimeoutError:
             check()
-    status, out, err = ANSWER.unpack(_take(channel, ANSWER.size, check))
+
+
+def _answer(channel: paramiko.Channel, check: Check) -> Ended:
+    status, out, err = HEAD.unpack(_take(channel, HEAD.size, check))
     if out + err > OUTPUT_LIMIT:
         raise EndlessOutput
     code, signal = divmod(status, 256)

@@ -24,6 +24,7 @@ Step = StepOnHost | FleetStep | MeshStep
 @dataclass(frozen=True)
 class Stage:
     """The steps of one host run in order, and all hosts in parallel. The next stage waits for all of them.
+    Only steps on files don't wait for an image that comes directly before them.
 
     The steps of a ``guarded`` stage are taken back unless their host passes a later `PassGate`.
     """
@@ -31,6 +32,8 @@ class Stage:
     title: str
     steps: tuple[Step, ...]
     guarded: bool = False
+    in_turns: bool = False
+    """Each step keeps all hosts busy, so fewer run at once in a large fleet."""
 
 
 @dataclass(frozen=True)

@@ -25,6 +25,7 @@ from overweave.core.errors import (
 )
 from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel, each
+from overweave.lab.waiting import wait_for
 from overweave.remote.apply.gossip import view
 from overweave.remote.clients.consul import ConsulHttp
 from overweave.remote.clients.engine import EngineApi
@@ -160,6 +161,24 @@ def test_a_command_that_fails_does_not_harm_the_next(any_host, words, status, sa
 
 
 PARENT = change_script("echo $PPID")
+
+
+def test_changes_after_one_that_fails_do_not_run_and_those_of_the_next_call_do(any_host, tmp_path):
+    with pytest.raises(CommandFailed, match="exit code 3"):
+        list(any_host.do_all([change_script("exit 3"), change_script(': > "$1"', str(tmp_path / "late"))]))
+    results = any_host.do_all([change_script("cat", stdin=text) for text in (b"a", b"b")])
+    assert [result.stdout for result in results] == ["a", "b"]
+    assert not (tmp_path / "late").exists()
+
+
+def test_changes_do_not_wait_for_a_round_trip_and_answers_that_nobody_took_are_dropped(ssh, tmp_path):
+    server = Sshd()
+    with running(server), connected(ssh(server, known=[server])) as host:
+        results = host.do_all([change_script('echo old; : > "$1"', str(tmp_path / name)) for name in "ab"])
+        next(results)
+        wait_for((tmp_path / "b").exists, 20, "the second change")
+        results.close()
+        assert host.do(change_script("echo new")).stdout == "new\n"
 
 
 def test_commands_share_a_session_even_if_one_kills_its_group(ssh):

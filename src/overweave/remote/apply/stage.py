@@ -1,0 +1,155 @@
+"""Runs the steps of one stage: all hosts in parallel, each in as few round trips as its steps allow."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from functools import partial
+from itertools import takewhile
+from typing import cast, get_args
+
+from overweave.core.errors import OverweaveError
+from overweave.core.parallel import WIDTH, each, width_among
+from overweave.core.protocols import STEP_DONE, Record
+from overweave.remote import undo
+from overweave.remote.audit import FAILED, OK
+from overweave.remote.steps import (
+    JoinGossip,
+    PassGate,
+    ProvePairs,
+    ProvideImage,
+    RestartEngine,
+    Stage,
+    Step,
+    UpgradeEngine,
+)
+from overweave.remote.steps.files import FileStep
+from overweave.remote.steps.tunnel import MeshStep
+
+from .files import change_of
+from .gossip import join_gossip
+from .health_gate import pass_gate
+from .mesh import change_mesh
+from .perform import perform
+from .ran import running
+from .way_back import note, note_on_all, noting, settle
+from .world import Done, World
+
+
+def run_stage(stage: Stage, world: World, done: Done) -> None:
+    """Raises the errors of all hosts that failed, when the others have finished."""
+    by_host: dict[str, list[Step]] = {}
+    for step in stage.steps:
+        by_host.setdefault(step.host, []).append(step)
+
+    def work(host: str) -> None:
+        left = by_host[host]
+        while left:
+            if files := _take_files(left):
+                _change_files(files, world, done, guarded=stage.guarded)
+                continue
+            step = left.pop(0)
+            if isinstance(step, ProvideImage) and (files := _take_files(left)):
+                _provide_beside(step, files, world, done, guarded=stage.guarded)
+                continue
+            with _reported(step, world, done):
+                _do(step, world, done, guarded=stage.guarded)
+
+    if "" in by_host:
+        work("")
+    width = width_among(len(world.writers)) if stage.in_turns else WIDTH
+    each([host for host in by_host if host], work, cancel=world.cancel, width=width).all()
+
+
+def _take_files(steps: list[Step]) -> list[FileStep]:
+    """Remove the steps on files from the start of a list. Their subclasses do more than change files."""
+    files = list(takewhile(lambda step: type(step) in get_args(FileStep), steps))
+    del steps[: len(files)]
+    return cast(list[FileStep], files)
+
+
+@contextmanager
+def _reported(step: Step, world: World, done: Done) -> Iterator[None]:
+    """Tell the user, the audit log and the run's log of the step that the block carries out."""
+    host = step.host
+    world.cancel.check()
+    world.progress(host, f"{step}: {step.why}" if step.restarts else str(step))
+    started = world.clock.monotonic()
+    try:
+        yield
+    except OverweaveError as e:
+        e.host = e.host or host
+        world.audit.step(host, str(step), FAILED, world.clock.monotonic() - started, e.message)
+        raise
+    world.audit.step(host, str(step), OK, world.clock.monotonic() - started)
+    world.record(Record(host, str(step), world.clock.monotonic() - started, STEP_DONE))
+    done.steps.append(step)
+
+
+def _change_files(steps: Sequence[FileStep], world: World, done: Done, *, guarded: bool) -> None:
+    """One round trip for all steps. Each still runs only when its note is on the disk."""
+    host = steps[0].host
+    world.cancel.check()
+    world.lock(host)
+    changes = [[*(noting(step, done) if guarded else ()), change_of(step)] for step in steps]
+    results = world.writers[host].do_all([change for of_step in changes for change in of_step])
+    with world.audit.together(host), closing(results):
+        for step, of_step in zip(steps, changes, strict=True):
+            with _reported(step, world, done):
+                for _ in of_step:
+                    next(results)
+
+
+def _provide_beside(
+    image: ProvideImage, files: Sequence[FileStep], world: World, done: Done, *, guarded: bool
+) -> None:
+    """Both have ended when this raises, so nothing arrives while changes are taken back."""
+    provide, write = (
+        partial(perform, image, world),
+        partial(_change_files, files, world, done, guarded=guarded),
+    )
+    with _reported(image, world, done):
+        world.lock(image.host)
+        if guarded:
+            note(image, world, done)
+        errors = each((provide, write), lambda work: work(), cancel=world.cancel).errors
+        if provide in errors:
+            raise errors[provide]
+    if write in errors:
+        raise errors[write]
+
+
+def _do(step: Step, world: World, done: Done, *, guarded: bool) -> None:
+    if isinstance(step, JoinGossip):
+        islands = join_gossip(step.addresses, world)
+        done.islands = done.islands or islands
+    elif isinstance(step, PassGate):
+        islands = pass_gate(step, world, {host: rans.values() for host, rans in done.ran.items()})
+        for host in step.hosts:
+            done.ran.pop(host, None)
+        done.islands = done.islands or islands
+        settled = [host for host in step.hosts if host not in step.later]
+        settle([host for host in settled if host in done.unsettled], world, done)
+    elif isinstance(step, ProvePairs):
+        world.prove(step.hosts)
+    elif isinstance(step, MeshStep):
+        for host in step.hosts:
+            world.lock(host)
+        if guarded:
+            note_on_all(step, world, done)
+        change_mesh(step, world)
+    else:
+        world.lock(step.host)
+        noted: Step = step
+        if isinstance(step, RestartEngine | UpgradeEngine):
+            # A job may have ended since the plan was made, and an earlier restart may have stopped others.
+            ran = done.ran.setdefault(step.host, {})
+            ran |= {outcome.name: outcome for outcome in running(world.writers[step.host], step.stops)}
+            noted = replace(
+                step,
+                stops=tuple(undo.noted_name(outcome.name, paused=outcome.paused) for outcome in ran.values()),
+            )
+        if guarded:
+            note(noted, world, done)
+        perform(step, world)
