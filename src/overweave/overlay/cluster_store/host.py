@@ -191,7 +191,7 @@ def write_certificate(fleet: Fleet, host: HostFacts, wanted: Secret | None) -> l
         same = fingerprint(current.reveal()) == fingerprint(wanted.reveal())
         why = "it trusts other authorities than the fleet" if same else "it needs another certificate"
     # etcd reads its certificate for each connection.
-    reload = not fleet.store.in_etcd
+    reload = not fleet.store.in_etcd and (current is not None or store_agent.find_part(host) is not None)
     return [
         WriteSecret(host.name, why, consul.TLS, wanted, current is not None, new_folder=True, reload=reload)
     ]

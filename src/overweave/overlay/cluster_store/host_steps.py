@@ -13,7 +13,7 @@ from overweave.overlay.images import provide_images
 from overweave.overlay.network import remove_left_over_probes
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.steps import AwaitAgent, AwaitLeader, MoveMember, MoveStore, Step
+from overweave.remote.steps import AwaitAgent, AwaitLeader, MoveMember, MoveStore, RecordBefore, Step
 from overweave.remote.stores import consul
 
 from . import backup_timer
@@ -85,23 +85,41 @@ def host_steps(situation: Situation, name: str) -> HostSteps:
     fleet, host = situation.fleet, situation.facts.hosts[name]
     files, restart = _files_and_restart(situation, name)
     run, wait = _run_and_wait(situation, name, restarts=bool(restart))
+    units = _units(situation, name)
+    # The boot unit starts with the engine, and takes a second of a processor to find that it has no overlay.
+    if not restart or cluster_host.uses_store(host) or not cluster_host.running(host):
+        files, units = [*files, *units], []
     uploads = [step for step in provide_images(fleet, host) if step.archive is not None]
     if not fleet.store.in_engine:
         if situation.keeps_quorum:
-            return HostSteps([*files, *uploads], engine=[*run, *wait, *restart])
-        return HostSteps([*files, *uploads, *run], leader=wait, engine=restart)
+            return HostSteps(_beside(uploads, files), engine=[*run, *wait, *restart, *units])
+        return HostSteps([*_beside(uploads, files), *run], leader=wait, engine=[*restart, *units])
     if name not in situation.stop_together:
         # A server that restarts does not count for the quorum until it has found the leader.
-        return HostSteps([*files, *uploads], engine=[*in_order(host, restart, run), *wait])
+        return HostSteps(_beside(uploads, files), engine=[*in_order(host, restart, run), *units, *wait])
     if not cluster_host.running(host):
         return HostSteps([*files, *restart])
     # The probe's image is uploaded while the store elects its leader.
     first = [step for step in uploads if step.image == fleet.store.image]
     last = [step for step in uploads if step not in first]
-    run = [*first, *run]
-    if run and restart and _needs_leader_to_start(fleet, host):
-        return HostSteps([*files, *run, *last], leader=wait, late_engine=restart)
-    return HostSteps([*files, *restart, *run, *last], leader=wait)
+    files = _beside(first, files)
+    if (first or run) and restart and _needs_leader_to_start(fleet, host):
+        return HostSteps([*files, *run, *last], leader=wait, late_engine=[*restart, *units])
+    return HostSteps([*files, *restart, *run, *last, *units], leader=wait)
+
+
+def _beside(uploads: Sequence[Step], files: Sequence[Step]) -> list[Step]:
+    """The files are written while an image goes up. The record of how the host was comes before both."""
+    after_record = next((at for at, step in enumerate(files, 1) if isinstance(step, RecordBefore)), 0)
+    return [*files[:after_record], *uploads, *files[after_record:]]
+
+
+def _units(situation: Situation, name: str) -> list[Step]:
+    host = situation.facts.hosts[name]
+    return [
+        *boot_unit.install(name, host.boot, situation.advertise[name].address, situation.peers),
+        *backup_timer.update(situation.fleet, name, host.backup),
+    ]
 
 
 def _files_and_restart(situation: Situation, name: str) -> tuple[list[Step], list[Step]]:
@@ -120,9 +138,7 @@ def _files_and_restart(situation: Situation, name: str) -> tuple[list[Step], lis
     files = [
         *remove_left_over_probes(host),
         *engine_files,
-        *boot_unit.install(name, host.boot, advertise.address, situation.peers),
         *address_unit.update(fleet.host(name), host.address_unit),
-        *backup_timer.update(fleet, name, host.backup),
         *(_write_store_config(situation, name) if name in fleet.agents else ()),
         *cluster_host.write_credentials(facts, host, certificate),
     ]

@@ -217,7 +217,7 @@ def run_anchors(deployment: Deployment) -> Stage:
         return Stage("anchors", ())
     gone = deployment.network_is_replaced or deployment.store_is_new
     created = any(isinstance(step, CreateNetwork) for step in deployment.network)
-    return Stage("anchors", tuple(anchor.anchors(deployment.facts, gone=gone, anew=created)))
+    return Stage("anchors", tuple(anchor.anchors(deployment.facts, gone=gone, anew=created)), in_turns=True)
 
 
 def grant_access(facts: FleetFacts, *, new: bool = False) -> list[Step]:

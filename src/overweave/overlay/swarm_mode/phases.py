@@ -154,7 +154,7 @@ def start_engines(facts: FleetFacts) -> Stage:
 
 
 def prepare_hosts(deployment: Deployment) -> Stage:
-    """Note how each host is now, and install the units for its boots and the images."""
+    """Note how each host is now, and give it what it needs before it joins."""
     fleet, facts = deployment.fleet, deployment.facts
     steps: list[Step] = []
     for name in fleet.names:
@@ -166,11 +166,19 @@ def prepare_hosts(deployment: Deployment) -> Stage:
             before = Before(networks, host.engine.images, host.drop_in_folder, host.engine.member.there)
             steps.append(RecordBefore(name, "first deployment on this host", before))
     for name in fleet.names:
-        steps += boot_unit.install(name, facts.hosts[name].boot, deployment.advertise[name].address, {})
+        steps += (image for image in provide_images(fleet, facts.hosts[name]) if image.archive is None)
+        steps += _equip(deployment, name) if deployment.manager_now else ()
         steps += address_unit.update(fleet.host(name), facts.hosts[name].address_unit)
-    for name in fleet.names:
-        steps += provide_images(fleet, facts.hosts[name])
     return Stage("images and notes", tuple(steps))
+
+
+def _equip(deployment: Deployment, name: str) -> list[Step]:
+    """The uploads and the boot unit. Hosts of a new swarm get them while they wait for each other."""
+    host = deployment.facts.hosts[name]
+    return [
+        *(image for image in provide_images(deployment.fleet, host) if image.archive is not None),
+        *boot_unit.install(name, host.boot, deployment.advertise[name].address, {}),
+    ]
 
 
 def remove_local_networks(deployment: Deployment) -> Stage:
@@ -196,7 +204,8 @@ def begin_swarm(deployment: Deployment) -> Stage:
     first = deployment.via
     address, port = deployment.advertise[first].address, deployment.fleet.swarm.port
     init = InitSwarm(first, "it is the first of its managers", address, port, swarm_pool(deployment.facts))
-    return Stage("the swarm", (init, *_resize_ingress(deployment, first)))
+    meanwhile = (step for name in deployment.others for step in _equip(deployment, name))
+    return Stage("the swarm", (init, *_resize_ingress(deployment, first), *meanwhile))
 
 
 def _resize_ingress(deployment: Deployment, first: str) -> list[Step]:
@@ -217,15 +226,22 @@ def remove_lost_nodes(deployment: Deployment) -> Stage:
 
 
 def join_managers(deployment: Deployment) -> Iterator[Stage]:
-    """Let the other managers join one by one, because each one changes what a majority is."""
-    for step in deployment.joining:
-        if step.manager:
-            yield Stage("a manager of the swarm", (step,))
+    """Let the other managers join: one by one, unless the swarm is new.
+
+    Each one changes what a majority is. The leader admits them in turn anyway (swarmkit, ``raft.Node.Join``),
+    but a swarm in use must not get a second one while the first may still fail.
+    """
+    steps = tuple(step for step in deployment.joining if step.manager)
+    if deployment.manager_now:
+        yield from (Stage("a manager of the swarm", (step,)) for step in steps)
+    else:
+        yield Stage("managers of the swarm", (*steps, *_equip(deployment, deployment.via)))
 
 
 def join_workers(deployment: Deployment) -> Stage:
-    """Let all workers join at once."""
-    return Stage("workers of the swarm", tuple(step for step in deployment.joining if not step.manager))
+    """Let the workers join, many at once."""
+    workers = tuple(step for step in deployment.joining if not step.manager)
+    return Stage("workers of the swarm", workers, in_turns=True)
 
 
 def promote_managers(deployment: Deployment) -> Iterator[Stage]:
@@ -261,7 +277,7 @@ def run_anchors(deployment: Deployment) -> Stage:
     """Run a small container on each host, which keeps the host in the overlay."""
     created = any(isinstance(step, CreateNetwork) for step in deployment.network)
     steps = anchor.anchors(deployment.facts, gone=deployment.network_is_replaced, anew=created)
-    return Stage("anchors", tuple(steps))
+    return Stage("anchors", tuple(steps), in_turns=True)
 
 
 def demote_managers(deployment: Deployment) -> Iterator[Stage]:
