@@ -133,8 +133,8 @@ def bytes_of(pattern: re.Pattern[str]) -> bool:
 
 def steep(its: Used, begin: str, pump: str, end: str) -> bool:
     # One that doubles with each would never come back from the longer texts.
-    for text in (begin + pump * times + end for times in (16, 24, 32)):
-        if its.seconds(text) > 0.01 and its.seconds(text, 5) > 0.01:
+    for text in (begin + pump * times + end for times in (12, 16, 20, 24, 28, 32)):
+        if all(its.seconds(text) > 0.01 for _ in range(6)):
             return True
     if its.seconds(begin + pump * LONG + end) < WORTH_A_LOOK:
         return False
