@@ -124,7 +124,7 @@ def each(
 
 
 def width_among(hosts: int) -> int:
-    """How many hosts may do at once what keeps all others busy, such as probing them or joining their gossip.
+    """How many hosts may probe all others at once.
     If hosts share processors, more make each other miss deadlines."""
     return min(WIDTH, max(PAIRS_AT_ONCE // max(hosts, 1), math.ceil(hosts / MOST_TURNS)))
 

@@ -22,6 +22,10 @@ from .waiting import wait_for
 
 STOP_SECONDS = 30
 NSPAWN = Path("/run/systemd/nspawn")
+CROWDED_ABOVE = 50
+THRIFTY = "[Manager]\nDefaultEnvironment=GOGC=400 GOMAXPROCS=1\n"
+"""An engine allocates 64 KB for each packet of gossip. So many of them must save processor time, not
+memory."""
 
 # The mounts are private: they end with the last process, and this machine's mount table never shows them.
 BOOT = """\
@@ -137,6 +141,9 @@ class LabHost:
         write_atomically(etc / "hostname", f"{self.name}\n")
         write_atomically(etc / "machine-id", f"{uuid.uuid4().hex}\n", 0o444)
         write_atomically(etc / "ssh/lab_authorized_keys", authorized_key)
+        if self.spec.count > CROWDED_ABOVE:
+            (etc / "systemd/system.conf.d").mkdir(parents=True)
+            write_atomically(etc / "systemd/system.conf.d/lab.conf", THRIFTY)
         packages.offer(etc.parent)
         fresh = etc / "ssh/fresh"
         must("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", f"root@{self.name}", "-f", str(fresh))

@@ -10,7 +10,7 @@ from itertools import takewhile
 from typing import cast, get_args
 
 from overweave.core.errors import OverweaveError
-from overweave.core.parallel import WIDTH, each, width_among
+from overweave.core.parallel import WIDTH, each
 from overweave.core.protocols import STEP_DONE, Record
 from overweave.remote import undo
 from overweave.remote.audit import FAILED, OK
@@ -34,6 +34,7 @@ from .mesh import change_mesh
 from .perform import perform
 from .ran import running
 from .way_back import note, note_on_all, noting, settle
+from .window import Window
 from .world import Done, World
 
 
@@ -56,10 +57,15 @@ def run_stage(stage: Stage, world: World, done: Done) -> None:
             with _reported(step, world, done):
                 _do(step, world, done, guarded=stage.guarded)
 
+    window = Window(world.clock, WIDTH)
+
+    def work_in_turn(host: str) -> None:
+        with window.turn():
+            work(host)
+
     if "" in by_host:
         work("")
-    width = width_among(len(world.writers)) if stage.in_turns else WIDTH
-    each([host for host in by_host if host], work, cancel=world.cancel, width=width).all()
+    each(filter(None, by_host), work_in_turn if stage.in_turns else work, cancel=world.cancel).all()
 
 
 def _take_files(steps: list[Step]) -> list[FileStep]:

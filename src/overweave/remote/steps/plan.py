@@ -33,7 +33,7 @@ class Stage:
     steps: tuple[Step, ...]
     guarded: bool = False
     in_turns: bool = False
-    """Each step keeps all hosts busy, so fewer run at once in a large fleet."""
+    """Its steps get in each other's way, so only a few begin at once."""
 
 
 @dataclass(frozen=True)
