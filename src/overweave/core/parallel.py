@@ -124,8 +124,7 @@ def each(
 
 
 def width_among(hosts: int) -> int:
-    """How many hosts may probe all others at once.
-    If hosts share processors, more make each other miss deadlines."""
+    """How many hosts may probe all others at once. If they share processors, more miss their deadlines."""
     return min(WIDTH, max(PAIRS_AT_ONCE // max(hosts, 1), math.ceil(hosts / MOST_TURNS)))
 
 

@@ -45,3 +45,9 @@ def test_of_a_thousand_hosts_the_slowest_are_drawn_and_their_words_stay_text():
     words = "".join(picture.itertext())
     assert "980 faster ones are left out" in words
     assert "<b> &" in words
+
+
+def test_a_step_beside_another_does_not_cover_its_words():
+    spans = [Span("upload", 0, 6, done=True), Span("write", 1, 3, done=True), Span("run", 6, 9, done=True)]
+    _, lane = ElementTree.fromstring(timeline("deploy", {"": [], "a": spans})).findall("{*}g")
+    assert [words.text for words in lane.findall("{*}text")] == ["a", "upload", "run"]

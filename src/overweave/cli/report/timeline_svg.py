@@ -60,12 +60,17 @@ def _lane(host: str, spans: Sequence[Span], y: int, scale: float) -> Iterator[st
     yield f'<g class="{"one" if host else "all"}">'
     yield f'<text x="16" y="{y + 17}">{escaped(host or "all hosts", 16)}</text>'
     yield f'<rect class="lane" x="{LEFT}" width="{WIDTH - LEFT - RIGHT}" {size}/>'
+    strip, busy_until = f'y="{y + LANE - 9}" height="5"', 0.0
     for span in spans:
+        # What runs beside an upload must not cover its words.
+        beside = span.start < busy_until
+        if span.done and not beside:
+            busy_until = span.end
         x, width = LEFT + span.start * scale, span.seconds * scale
         calls = f", calls: {span.calls}" if span.calls else ""
         title = f"<title>{escaped(span.what, 200)}: {span.seconds:.2f} s{calls}</title>"
-        yield f'<rect class="bar" x="{x:.1f}" width="{width:.1f}" {size}>{title}</rect>'
-        if (room := int((width - 12) / CHARACTER)) > 4:
+        yield f'<rect class="bar" x="{x:.1f}" width="{width:.1f}" {strip if beside else size}>{title}</rect>'
+        if not beside and (room := int((width - 12) / CHARACTER)) > 4:
             yield f'<text class="in" x="{x + 4:.1f}" y="{y + 16}">{escaped(span.what, room)}</text>'
     yield "</g>"
 
