@@ -304,7 +304,7 @@ sub go {
 }
 
 sub look_whether_done {
-    return if !$started or $started < 0 or grep { !$_->{done} } @probe or !echoes_done();
+    return if !is_probing() or grep { !$_->{done} } @probe or !echoes_done();
     $started = -1;
     for my $to (keys %echo) {
         my $its = $echo{$to};

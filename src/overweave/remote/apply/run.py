@@ -5,10 +5,7 @@ from __future__ import annotations
 from overweave.core.errors import ConnectionProblem, Interrupted, OverweaveError
 from overweave.core.parallel import each
 from overweave.remote.audit import FAILED, OK
-from overweave.remote.steps import (
-    Plan,
-    RemoveFile,
-)
+from overweave.remote.steps import Plan, RemoveFile
 
 from .ran import not_started, start_again
 from .stage import run_stage
