@@ -16,7 +16,7 @@ import socket
 import subprocess
 import tarfile
 import threading
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from tests.contract.swarms import NO_SWARM, SwarmPart
 
@@ -154,7 +154,8 @@ class FakeHost:
             **self._place(),
         )
         its.close()
-        ours.sendall(command.stdin_bytes())
+        with suppress(BrokenPipeError, ConnectionResetError):
+            ours.sendall(command.stdin_bytes())
         return ours
 
     def stream(self, address, port):

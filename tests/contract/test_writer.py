@@ -81,6 +81,14 @@ def test_a_program_that_was_started_ends_with_its_input(place):
     place.writer.do(change_script('rm "$1"', ended))
 
 
+def test_a_program_that_ends_before_its_input_is_still_heard(place):
+    # More than any buffer on the way holds, so the program always ends first.
+    stream = place.writer.start(change_script("echo no", stdin=bytes(8 << 20)))
+    stream.settimeout(10)
+    assert stream.recv(100) == b"no\n"
+    stream.close()
+
+
 def test_nothing_asked_is_nothing_answered(place):
     assert place.writer.ask() == ()
 

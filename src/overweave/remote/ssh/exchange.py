@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import select
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 import paramiko
@@ -31,12 +32,23 @@ class Ended:
     err: bytes
 
 
+@contextmanager
+def unless_ended(channel: paramiko.Channel) -> Iterator[None]:
+    """Send input to a command that may end without it. That is no broken connection: its output says why."""
+    try:
+        yield
+    except OSError:
+        if not (channel.closed and channel.eof_received):
+            raise
+
+
 def exchange(channel: paramiko.Channel, stdin: bytes, check: Check) -> Ended:
     """Wait for the end of a channel's command. Raises `EndlessOutput`, and the errors of paramiko."""
     out, err = bytearray(), bytearray()
     while not (channel.closed or (channel.eof_received and _drained(channel))):
         if stdin and channel.send_ready():
-            stdin = stdin[channel.send(stdin[:CHUNK]) :]
+            with unless_ended(channel):
+                stdin = stdin[channel.send(stdin[:CHUNK]) :]
             if stdin:
                 continue
         if not stdin and not channel.eof_sent:

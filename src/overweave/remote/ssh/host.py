@@ -30,7 +30,7 @@ from overweave.core.protocols import Engine, Record, Recorder, Stream, unrecorde
 
 from .connect import CONNECT_SECONDS, Connector
 from .docker_socket import NO_WAY, SOCKET, WAY_OR_END, dial_line
-from .exchange import KILLED, Check, Ended, EndlessOutput, exchange
+from .exchange import KILLED, Check, Ended, EndlessOutput, exchange, unless_ended
 from .jump_hosts import JumpHosts
 from .local_port import local_port
 from .login_noise import AfterMark, before_mark, make_mark
@@ -160,8 +160,8 @@ class SshHost:
             channel.settimeout(CONNECT_SECONDS)
             stream.await_mark()
             channel.settimeout(None)
-            if stdin := command.stdin_bytes():
-                channel.sendall(stdin)
+            with unless_ended(channel):
+                channel.sendall(command.stdin_bytes())
         except OverweaveError:
             channel.close()
             raise
@@ -251,7 +251,8 @@ class SshHost:
             channel = self._sessions.open(self._connected().transport, CONNECT_SECONDS)
             channel.exec_command(encoded)
             if password:
-                channel.sendall(f"{password.reveal()}\n".encode())
+                with unless_ended(channel):
+                    channel.sendall(f"{password.reveal()}\n".encode())
         except (paramiko.SSHException, EOFError, OSError) as e:
             if channel is not None:
                 channel.close()

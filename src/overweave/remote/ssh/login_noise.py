@@ -31,7 +31,7 @@ def before_mark(data: bytes, mark: str) -> tuple[bytes, bytes | None]:
 class AfterMark:
     """A channel as a socket that begins after the mark.
 
-    If the mark does not come, reading raises what ``without`` makes of the noise.
+    If the mark does not come, reading or writing raises what ``without`` makes of the noise.
     """
 
     def __init__(
@@ -62,7 +62,13 @@ class AfterMark:
         return self._channel.recv(size)
 
     def sendall(self, data: bytes, /) -> None:
-        self._channel.sendall(data)
+        try:
+            self._channel.sendall(data)
+        except OSError:
+            if self._channel.eof_received:
+                # A shell that has ended without its mark has said why.
+                self.await_mark()
+            raise
 
     def settimeout(self, seconds: float | None, /) -> None:
         self._channel.settimeout(seconds)

@@ -160,6 +160,20 @@ def test_a_command_that_fails_does_not_harm_the_next(any_host, words, status, sa
     assert any_host.do(change("echo", "next")).stdout == "next\n"
 
 
+def test_a_command_that_ends_before_its_input_says_why(any_host):
+    with pytest.raises(CommandFailed, match="the disk is full"):
+        any_host.do(change_script("echo the disk is full; exit 1", stdin=bytes(8 << 20)))
+
+
+def test_a_way_to_the_engine_that_ends_before_the_request_says_why(ssh, bare):
+    server = Sshd(programs=bare)
+    with running(server), connected(ssh(server, known=[server], engine_over=lambda dial, *_: dial)) as host:
+        stream = host.engine()
+        wait_for(lambda: stream.closed, 20, "the end of the shell")
+        with pytest.raises(ConnectionProblem, match="neither Perl nor the docker CLI"):
+            stream.sendall(b"GET /_ping HTTP/1.1\r\n\r\n")
+
+
 PARENT = change_script("echo $PPID")
 
 
