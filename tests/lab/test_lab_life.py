@@ -15,7 +15,7 @@ import pytest
 from tests.lab.bed import in_turn
 
 from overweave.core.errors import LabUnavailable, UsageError
-from overweave.lab import Lab, faults
+from overweave.lab import Lab, cgroups, faults
 from overweave.lab.machine import WANTED
 from overweave.lab.shell import must, run
 from overweave.lab.spec import state_root
@@ -189,6 +189,20 @@ def test_a_killed_up_is_finished_by_the_next(gone):
     up.communicate()
     lab = Lab.up("t1")
     assert [host.running for host in lab.hosts] == [True, True]
+    lab.down()
+    assert footprint("t1") == before
+
+
+def test_up_boots_a_host_that_has_processes_but_no_init(gone):
+    before = footprint("t1")
+    lab = Lab.up("t1", hosts=1, subnet=SUBNET)
+    faults.power_off(lab.hosts[0])
+    group = Path(lab.spec.cgroups[0], "host1")
+    cgroups.make_group(group)
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as half_started:
+        (group / "cgroup.procs").write_text(str(half_started.pid))
+        assert Lab.up("t1").hosts[0].running
+        assert half_started.poll() == -signal.SIGKILL
     lab.down()
     assert footprint("t1") == before
 

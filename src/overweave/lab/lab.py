@@ -288,7 +288,8 @@ def grown(
     for folder in before.images:
         image.Image(Path(folder)).require()
     grown = replace(before, count=count, behind_nat=(*before.behind_nat, *last_hosts(new_routers, count)))
-    if any(host.running for host in Lab(before).hosts):
+    # A host that a killed `up` has just started is in its control groups before it runs.
+    if any(host.processes for host in Lab(before).hosts):
         return grown
     # After a reboot the control groups are gone, and perhaps their parents, too.
     cgroups.remove_groups(map(Path, before.cgroups))
