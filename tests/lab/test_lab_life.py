@@ -12,7 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.lab.bed import in_turn
+from tests.lab.bed import fresh, in_turn
 
 from overweave.core.errors import LabUnavailable, UsageError
 from overweave.lab import Lab, cgroups, faults
@@ -34,7 +34,9 @@ def footprint(*labs):
     """
     others = re.compile(rf"\b(?:overweave|owbr|ow|os)-(?!(?:lab|{'|'.join(labs)})\b)\w|\bowpair")
     folders = (state_root(), Path("/run/overweave-lab"), Path("/run/netns"))
+    entered = json.loads(Path("/run/overweave-lab/record.json").read_text())["labs"]
     lines = {
+        *(f"record {path}" for path in entered if Path(path).name in labs),
         *(f"link {link['ifname']}" for link in json.loads(must("ip", "-json", "link"))),
         *(f"netns {path.name}" for path in Path("/run/netns").glob("*")),
         *(f"mount {line.split()[1]}" for line in Path("/proc/self/mounts").read_text().splitlines()),
@@ -69,7 +71,11 @@ def _command_lines():
 def alone():
     with in_turn("lab-life"):
         take_down()
+        # The first and the last lab change what all share, and those of other workers come and go.
+        first = fresh("t0", hosts=1, subnet="10.97.10.0/24")
+        faults.power_off(first.hosts[0])
         yield
+        first.down()
 
 
 @pytest.fixture
@@ -124,6 +130,14 @@ def test_a_lab_comes_grows_and_goes(gone):
     assert lines[-1] == "lab 't1' is gone"
     assert footprint("t1") == before
     assert not any(Path(f"/proc/{pid}/root/etc/ssh/lab_authorized_keys").exists() for pid in pids)
+
+
+def test_the_last_lab_removes_what_all_labs_share(gone):
+    life = f"from overweave.lab import Lab; Lab.up('t1', hosts=1, subnet='{SUBNET}').down()"
+    # With a /run of its own, it knows of no other lab.
+    script = 'mount -t tmpfs tmpfs /run && "$@" && ls /run'
+    left = must("unshare", "--mount", "sh", "-c", script, "sh", sys.executable, "-c", life).split()
+    assert not {"netns", "overweave-lab"} & set(left)
 
 
 def test_a_host_with_a_paused_container_is_taken_down(gone):
