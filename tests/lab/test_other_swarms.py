@@ -261,3 +261,30 @@ def test_a_red_service_is_not_blamed_on_rules_that_keep_the_gossip_off_the_data_
         assert bed.fab("prove-services", "--json", str(report)).status == 1
         (blamed,) = (cause for cause in load(report)["causes"] if " drops " in cause)
         assert blamed.startswith(f"on host2, `-A {rule}`")
+
+
+def test_ports_of_a_node_behind_a_router_are_called_at_the_router(tmp_path):
+    report = tmp_path / "report.json"
+    with swarms.hosts_with("28", tmp_path, hosts=3) as bed:
+        address_of_a_router(bed)
+        # A kernel translates a packet only once, and here it is the router, too.
+        bed.do("host1", f"iptables -t nat -I PREROUTING -d {PUBLIC}.11 -j DOCKER")
+        for name in ("host2", "host3"):
+            bed.do(name, f"ip route add unreachable {LAN}.11")
+        bed.deploy().ok()
+        ports = "--endpoint-mode dnsrr --publish mode=host,published=8080,target=80"
+        create = f"docker service create -q --name web --no-resolve-image --mode global {ports}"
+        bed.do("host1", f"{create} {swarms.image(bed)} httpd -f")
+
+        bed.fab("prove-services", "--json", str(report))
+        assert [its["host port"]["detail"] for its in load(report)["checks"].values()] == [
+            "3 hosts answer"
+        ] * 3
+        bed.fab("prove-services", "--service", "web").ok()
+
+        bed.do("host2", f"iptables -I OUTPUT -d {PUBLIC}.11 -p tcp --dport 8080 -j DROP")
+        assert bed.fab("prove-services", "--service", "web", "--json", str(report)).status == 1
+        (cause,) = load(report)["causes"]
+        assert cause.startswith(f"on host2, `-A OUTPUT -d {PUBLIC}.11/32")
+        bed.do("host2", cause.split("`")[-2])
+        bed.fab("prove-services", "--service", "web").ok()

@@ -10,7 +10,7 @@ from overweave.core.parallel import each
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import Advertise, addresses, vxlan_port
 from overweave.overlay.session import Session
-from overweave.overlay.swarm_mode.endpoints import control_addresses
+from overweave.overlay.swarm_mode.endpoints import control_addresses, routers
 from overweave.remote.facts import firewall
 from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.question import ask_all
@@ -60,12 +60,15 @@ def firewalls(
     """
     ports = {host: [p for p in its if p.target or host not in no_mesh] for host, its in ports.items()}
     chosen, _ = addresses(site.facts)
-    control = control_addresses(site.facts)
+    control, control_routers = control_addresses(site.facts), routers(site.facts, control=True)
     frames, gossip = [("udp", vxlan_port(site.facts))], [("tcp", GOSSIP_PORT), ("udp", GOSSIP_PORT)]
 
     def look(host: str) -> list[str]:
         rules = ask_all(session.hosts[host], firewall.QUESTION)[firewall.QUESTION]
-        dropped = [*_dropped(host, rules, chosen, frames, ports), *_dropped(host, rules, control, gossip, {})]
+        dropped = [
+            *_dropped(host, rules, chosen, site.routers, frames, ports),
+            *_dropped(host, rules, control, control_routers, gossip, {}),
+        ]
         return list(_sentences(host, rules, chosen[host], dropped))
 
     found = each(chosen, look, cancel=session.cancel).values
@@ -76,12 +79,13 @@ def _dropped(
     host: str,
     rules: Firewall,
     chosen: Mapping[str, Advertise],
+    behind: Mapping[str, str],
     own: Iterable[tuple[str, int]],
     ports: Mapping[str, Collection[Published]],
 ) -> Iterator[tuple[Dropped, Packet]]:
     here, interface = IPv4Address(chosen[host].address), chosen[host].interface
     for peer in (name for name in chosen if name != host):
-        there = IPv4Address(chosen[peer].address)
+        there = IPv4Address(behind.get(peer, chosen[peer].address))
         coming, going = (
             Packet("tcp", there, here, 0, interface),
             Packet("tcp", here, there, 0, interface, True),

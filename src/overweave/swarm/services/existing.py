@@ -130,7 +130,7 @@ def _with_page(session: Session, site: Site, proven: Proven, page: Page) -> Prov
         checks: dict[str, Verdict] = dict.fromkeys(session.hosts, large.AFTER_SMALL)
     else:
         times = max(Counter(task.node for task in service.running).values()) + 1
-        checks = large.fetch_all(session, {h: site.addresses[h] for h in site.nodes.values()}, page, times)
+        checks = large.fetch_all(session, site, tuple(site.nodes.values()), page, times)
     rows = {h: checks.get(h) or NotChecked(detail="; ".join(site.closed[h])) for h in session.hosts}
     return replace(proven, ways=(*proven.ways, Way(LARGE, f"{page.port}{page.path}", rows)))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Mapping
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, UsageError
@@ -13,6 +13,8 @@ from overweave.core.printable import one_line
 from overweave.overlay.knock_verdicts import NotChecked, worst
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.session import Session
+
+from .site import Site
 
 SIZE = 3_000_000
 LEAST = 10_000
@@ -41,25 +43,26 @@ def parse_page(words: str) -> Page:
     return Page(int(match[1]), match[2])
 
 
-def next_of(addresses: Mapping[str, str], host: str) -> str:
+def next_of(hosts: Sequence[str], host: str) -> str:
     """Each host calls another one, so that nobody else takes turns at its balancer."""
-    hosts = list(addresses)
     return hosts[(hosts.index(host) + 1) % len(hosts)]
 
 
-def fetch_all(session: Session, addresses: Mapping[str, str], page: Page, times: int) -> dict[str, Verdict]:
+def fetch_all(
+    session: Session, site: Site, hosts: Sequence[str], page: Page, times: int
+) -> dict[str, Verdict]:
     """Each host fetches the page from the next. ``times`` must be more than a host has tasks: only answers
     from another host cross the wire."""
 
     def fetch(host: str) -> Verdict:
-        at = next_of(addresses, host)
+        at = next_of(hosts, host)
         for _ in range(times):
-            verdict = _fetch(session, host, addresses[at], page)
+            verdict = _fetch(session, host, site.address(at, caller=host), page)
             if not verdict.ok:
                 return worst({at: verdict})
         return Verdict(True, f"{verdict.detail} through {at}, {times} times")
 
-    return each(addresses, fetch, cancel=session.cancel).all()
+    return each(hosts, fetch, cancel=session.cancel).all()
 
 
 def _fetch(session: Session, host: str, address: str, page: Page) -> Verdict:

@@ -31,6 +31,7 @@ from .matrix import (
     judge_round_robin,
     judge_virtual_address,
 )
+from .site import Site
 from .temporary import RUNNING_SECONDS
 
 PORT = 7000
@@ -146,13 +147,13 @@ def _await_replicas(engine: Engine, created: list[str], services: Running, host:
 def ask(
     writers: Mapping[str, Writer],
     containers: Mapping[str, str],
-    vteps: Mapping[str, str],
+    site: Site,
     services: Running,
     *,
     cancel: Cancel,
 ) -> dict[str, dict[str, Verdict]]:
     """Test every way from every host: names from the host's container on the overlay, ports from the host
-    itself. ``containers``: our container on each host; ``vteps``: the hosts' addresses."""
+    itself. ``containers``: our container on each host."""
 
     nodes = services.nodes
     times = min(2 * len(nodes), MOST)
@@ -163,9 +164,9 @@ def ask(
         done = writers[own].do(
             change_script(f"{EXEC} || :", containers[own], CLIENT, str(PORT), str(PATIENCE), *words)
         )
-        near = (own, *neighbours(tuple(vteps), own))
-        ports = {name: (vteps[name], services.ports.get(name, 0)) for name in near}
-        mesh = {name: (vteps[name], services.mesh) for name in near}
+        near = {name: site.address(name, caller=own) for name in (own, *neighbours(tuple(writers), own))}
+        ports = {name: (address, services.ports.get(name, 0)) for name, address in near.items()}
+        mesh = {name: (address, services.mesh) for name, address in near.items()}
         return {
             ROBIN: judge_round_robin(_parse_answers(done.stdout, robin), nodes),
             VIRTUAL: judge_virtual_address(

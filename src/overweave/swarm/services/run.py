@@ -62,7 +62,7 @@ def _call(
     session: Session, site: Site, nodes: Mapping[str, str], network: str, *, mesh: bool
 ) -> ServiceProof:
     fleet, containers = session.fleet, place.stands(site.facts)
-    addresses = {name: site.addresses[name] for name in nodes.values()}
+    hosts = tuple(nodes.values())
     with services.running(
         session.hosts,
         site.manager,
@@ -73,14 +73,14 @@ def _call(
         cancel=session.cancel,
         progress=session.progress,
         mesh=mesh,
-        besides=site.besides(addresses),
+        besides=site.besides(hosts),
     ) as running:
         session.progress("", f"calling the services from {len(nodes)} hosts")
-        writers = {name: session.hosts[name] for name in addresses}
-        checks = services.ask(writers, containers, addresses, running, cancel=session.cancel)
-        answers: dict[str, Verdict] = dict.fromkeys(addresses, large.AFTER_SMALL)
+        writers = {name: session.hosts[name] for name in hosts}
+        checks = services.ask(writers, containers, site, running, cancel=session.cancel)
+        answers: dict[str, Verdict] = dict.fromkeys(hosts, large.AFTER_SMALL)
         if all(its[MESH_PORT].ok for its in checks.values()):
-            answers = large.fetch_all(session, addresses, large.Page(running.large), times=2)
+            answers = large.fetch_all(session, site, hosts, large.Page(running.large), times=2)
         proof = ServiceProof(
             fleet.network.name,
             fleet.names,

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from overweave.core.errors import Refused, refuse
 from overweave.overlay.addresses import addresses
 from overweave.overlay.preflight import swarm_nodes
+from overweave.overlay.swarm_mode.endpoints import routers
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import ACTIVE, READY
 
@@ -15,13 +16,18 @@ from overweave.remote.facts.swarm.nodes import ACTIVE, READY
 @dataclass(frozen=True)
 class Site:
     """``nodes``: the hosts whose node is ready, by its id. ``closed``: why the swarm starts nothing on a
-    host, and the remedy."""
+    host, and the remedy. ``routers``: the address by which the swarm knows a host behind one."""
 
     facts: FleetFacts
     manager: str
     addresses: Mapping[str, str]
     nodes: Mapping[str, str]
     closed: Mapping[str, tuple[str, str]]
+    routers: Mapping[str, str]
+
+    def address(self, host: str, *, caller: str) -> str:
+        """Where a host's ports are called. Many routers don't lead a host back to itself."""
+        return self.routers[host] if host in self.routers and host != caller else self.addresses[host]
 
     def besides(self, hosts: Collection[str]) -> list[str]:
         """The ids of all other nodes, also of those outside the fleet."""
@@ -48,7 +54,8 @@ def site_of(facts: FleetFacts) -> Site:
             how = f"{node.state}, {node.availability}" if node else "unknown"
             _, fix = swarm_nodes.closed(facts, [name]).get(name, ("", "see `docker node ls` on a manager"))
             closed[name] = (f"the swarm runs no replica on {name}: its node is {how}", fix)
-    return Site(facts, manager, {name: its.address for name, its in chosen.items()}, nodes, closed)
+    own = {name: its.address for name, its in chosen.items()}
+    return Site(facts, manager, own, nodes, closed, routers(facts))
 
 
 def manager_of(facts: FleetFacts) -> str:

@@ -91,12 +91,12 @@ def _on_network(placed: Placed, id_: str, clients: Mapping[str, Spot | str]) -> 
 def _at_port(placed: Placed, site: Site, port: Port, host: str) -> Attempt | str:
     if port.protocol != "tcp":
         return "only TCP can be tried without sending data to the service: try it with its own client"
-    nodes = {name: site.addresses[name] for name in site.nodes.values()}
+    nodes = {name: site.address(name, caller=host) for name in site.nodes.values()}
     if host not in nodes:
         return "; ".join(site.closed[host])
     if port.mesh:
         doors = [
-            Door(at, (nodes[at], port.published), every=at == next_of(nodes, host))
+            Door(at, (nodes[at], port.published), every=at == next_of(tuple(nodes), host))
             for at in (host, *neighbours(tuple(nodes), host))
         ]
     else:
