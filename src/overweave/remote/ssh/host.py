@@ -19,7 +19,6 @@ from overweave.core.command import Change, Command, Query, Result, Secret
 from overweave.core.errors import (
     CommandFailed,
     ConnectionProblem,
-    NoWayToPorts,
     OverweaveError,
     SudoProblem,
 )
@@ -34,12 +33,13 @@ from .exchange import KILLED, Check, Ended, EndlessOutput, exchange, unless_ende
 from .jump_hosts import JumpHosts
 from .local_port import local_port
 from .login_noise import AfterMark, before_mark, make_mark
+from .ports import Ports
 from .questions import Questions
-from .relays import INSTALL_PERL, NO_PERL, last_line, port_line
+from .relays import INSTALL_PERL, last_line
 from .runner import Runner
 from .sessions import Sessions
 from .sudo import WITH_PASSWORD, become_root
-from .transport import PROHIBITED, NotOpened, OrderedTransport
+from .transport import OrderedTransport
 
 ASK_SECONDS, DO_SECONDS = 60.0, 1800.0
 """The longest that a host may take for a question, and for a change, which may install packages."""
@@ -83,7 +83,7 @@ class SshHost:
         self._connection: fabric.Connection | None = None
         self._sessions = Sessions(host.name, self._connect)
         self._runner = Runner(self._mark)
-        self._forwards_ports = True
+        self._ports = Ports(host.name, self._mark, lambda: self._connected().transport, self._session)
         self._engine = engine_over(self._dial_engine, host, record)
         self._dialed: list[paramiko.Channel] = []
         cancel.break_with(self._break_off)
@@ -172,50 +172,7 @@ class SshHost:
         return stream
 
     def stream(self, address: str, port: int) -> Stream:
-        if self._forwards_ports:
-            transport = self._connected().transport
-            try:
-                channel: paramiko.Channel = transport.open_channel(
-                    "direct-tcpip", (address, port), ("127.0.0.1", 0), timeout=CONNECT_SECONDS
-                )
-            except (paramiko.SSHException, EOFError, OSError) as e:
-                if not isinstance(e, NotOpened) or e.code != PROHIBITED:
-                    raise self._no_port(address, port, str(e)) from e
-                # Hardened hosts have `AllowTcpForwarding no`.
-                self._forwards_ports = False
-            else:
-                channel.settimeout(CONNECT_SECONDS)
-                return channel
-        return self._relay_to_port(address, port)
-
-    def _relay_to_port(self, address: str, port: int) -> Stream:
-        """Connect to a port through a program on the host, instead of its sshd."""
-        channel = self._session(port_line(self._mark, address, port), f"connect to {address} port {port}")
-        channel.settimeout(CONNECT_SECONDS)
-        stream = AfterMark(channel, self._mark, lambda said: self._no_port(address, port, last_line(said)))
-        try:
-            stream.await_mark()
-        except OverweaveError:
-            channel.close()
-            raise
-        except (paramiko.SSHException, EOFError, OSError) as e:
-            channel.close()
-            raise self._no_port(address, port, str(e)) from e
-        return stream
-
-    def _no_port(self, address: str, port: int, reason: str) -> ConnectionProblem:
-        if reason == NO_PERL:
-            return NoWayToPorts(
-                "its sshd forwards no ports, and it has no Perl to do that instead",
-                host=self._host.name,
-                hint=f"{INSTALL_PERL}; or set `AllowTcpForwarding local` in its sshd_config, without "
-                "`DisableForwarding`, and reload its sshd",
-            )
-        return ConnectionProblem(
-            f"no connection to {address} port {port} from the host: {reason or 'no answer'}",
-            host=self._host.name,
-            hint="`ss -ltn` at that address shows what listens there",
-        )
+        return self._ports.stream(address, port)
 
     def _note(self, what: str, started: float, outcome: str, output: str = "") -> None:
         if self._given_password:

@@ -1,0 +1,78 @@
+"""Connects from a host to TCP ports: through its sshd, or through a relay where that forwards none."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import paramiko
+
+from overweave.core.errors import ConnectionProblem, NoWayToPorts, OverweaveError
+from overweave.core.protocols import Stream
+
+from .connect import CONNECT_SECONDS
+from .login_noise import AfterMark
+from .relays import INSTALL_PERL, NO_PERL, last_line, port_line
+from .transport import PROHIBITED, NotOpened
+
+
+class Ports:
+    """``session`` lets the login shell run a line, which errors call by the second argument."""
+
+    def __init__(
+        self,
+        host: str,
+        mark: str,
+        transport: Callable[[], paramiko.Transport],
+        session: Callable[[str, str], paramiko.Channel],
+    ) -> None:
+        self._host = host
+        self._mark = mark
+        self._transport = transport
+        self._session = session
+        self._forwards = True
+
+    def stream(self, address: str, port: int) -> Stream:
+        if self._forwards:
+            transport = self._transport()
+            try:
+                channel: paramiko.Channel = transport.open_channel(
+                    "direct-tcpip", (address, port), ("127.0.0.1", 0), timeout=CONNECT_SECONDS
+                )
+            except (paramiko.SSHException, EOFError, OSError) as e:
+                if not isinstance(e, NotOpened) or e.code != PROHIBITED:
+                    raise self._no_port(address, port, str(e)) from e
+                # Hardened hosts have `AllowTcpForwarding no`.
+                self._forwards = False
+            else:
+                channel.settimeout(CONNECT_SECONDS)
+                return channel
+        return self._relay(address, port)
+
+    def _relay(self, address: str, port: int) -> Stream:
+        """Connect to a port through a program on the host, instead of its sshd."""
+        channel = self._session(port_line(self._mark, address, port), f"connect to {address} port {port}")
+        channel.settimeout(CONNECT_SECONDS)
+        stream = AfterMark(channel, self._mark, lambda said: self._no_port(address, port, last_line(said)))
+        try:
+            stream.await_mark()
+        except OverweaveError:
+            channel.close()
+            raise
+        except (paramiko.SSHException, EOFError, OSError) as e:
+            channel.close()
+            raise self._no_port(address, port, str(e)) from e
+        return stream
+
+    def _no_port(self, address: str, port: int, reason: str) -> ConnectionProblem:
+        if reason == NO_PERL:
+            return NoWayToPorts(
+                "its sshd forwards no ports, and it has no Perl to do that instead",
+                host=self._host,
+                hint=f"{INSTALL_PERL}; or set `AllowTcpForwarding local` in its sshd_config, without "
+                "`DisableForwarding`, and reload its sshd",
+            )
+        return ConnectionProblem(
+            f"no connection to {address} port {port} from the host: {reason or 'no answer'}",
+            host=self._host,
+            hint="`ss -ltn` at that address shows what listens there",
+        )
