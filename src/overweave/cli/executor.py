@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import inspect
 import os
-import signal
 from collections.abc import Callable
 from typing import Any
 
@@ -24,6 +23,7 @@ from overweave.core.printable import lines
 from . import called_as, options
 from .inventory_file import STDIN, VAGRANT
 from .loudness import LOUDNESS, Loudness
+from .signals import interrupt_safely
 
 
 class FleetContext(Context):
@@ -211,8 +211,7 @@ class FleetExecutor(Executor):  # type: ignore[misc]
         return expanded
 
     def execute(self, *tasks: Any) -> Any:
-        # If a service manager stops a task, the task cleans up as after Ctrl-C.
-        signal.signal(signal.SIGTERM, signal.default_int_handler)
+        interrupt_safely()
         try:
             return super().execute(*tasks)
         except OverweaveError as e:

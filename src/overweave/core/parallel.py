@@ -99,14 +99,14 @@ def each(
     Ctrl-C cancels the run, waits at most ``ending_seconds`` for unfinished work, and raises `Interrupted`. A
     second Ctrl-C does not wait. An error outside the error tree is a bug, and is raised as it is.
     """
-    futures = _start(list(items), work, width)
+    futures: dict[K, Future[V]] = {item: Future() for item in items}
     try:
+        _fulfil(futures, work, width)
         _wait(futures.values())
     except KeyboardInterrupt:
-        for future in futures.values():
-            future.cancel()
+        begun = {item: future for item, future in futures.items() if not future.cancel()}
         cancel.set()
-        _end(futures, cancel, ending_seconds)
+        _end(begun, cancel, ending_seconds)
         raise Interrupted("interrupted") from None
     values: dict[K, V] = {}
     errors: dict[K, OverweaveError] = {}
@@ -141,11 +141,16 @@ def meanwhile(work: Callable[[], V]) -> Callable[[], V]:
 
 
 def _start(items: Sequence[K], work: Callable[[K], V], width: int) -> dict[K, Future[V]]:
+    futures: dict[K, Future[V]] = {item: Future() for item in items}
+    _fulfil(futures, work, width)
+    return futures
+
+
+def _fulfil(futures: dict[K, Future[V]], work: Callable[[K], V], width: int) -> None:
     """Like `ThreadPoolExecutor`, but with daemon threads: Python waits for an executor's threads when it
     exits, however long they take."""
-    futures: dict[K, Future[V]] = {item: Future() for item in items}
     left: queue.SimpleQueue[K] = queue.SimpleQueue()
-    for item in items:
+    for item in futures:
         left.put(item)
 
     def run() -> None:
@@ -160,9 +165,8 @@ def _start(items: Sequence[K], work: Callable[[K], V], width: int) -> dict[K, Fu
                 except BaseException as e:
                     future.set_exception(e)
 
-    for number in range(min(width, len(items))):
+    for number in range(min(width, len(futures))):
         threading.Thread(target=run, name=f"overweave_{number}", daemon=True).start()
-    return futures
 
 
 def _wait(futures: Iterable[Future[V]], seconds: float = float("inf")) -> bool:
