@@ -112,6 +112,7 @@ def test_data_that_are_lost_are_put_back_from_a_backup_and_what_joined_since_is_
 
 @pytest.mark.long
 def test_a_server_is_lost_and_comes_back(etcd):
+    etcd.deploy().ok()
     host2 = etcd.lab.host("host2")
     faults.power_off(host2)
     assert "2 of 2 directed pairs green" in etcd.fab("validate-overlay", "-H", "host1,host3").out

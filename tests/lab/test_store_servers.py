@@ -230,7 +230,7 @@ def test_a_version_too_far_is_refused_and_an_image_that_does_not_run_taken_back(
         f"printf %s '{broken}' > /root/consul; chmod 755 /root/consul; docker create --name it consul:1.8.7; "
         "docker cp /root/consul it:/usr/local/bin/consul; docker commit it consul:broken; docker rm -v it",
     )
-    before = grown.living(*NAMES)
+    before, (voters, _) = grown.living(*NAMES), servers(grown)
     failed = grown.fab("store-upgrade", "--image", "consul:broken", "--yes")
     assert failed.status == 5
     assert re.search(r": its agent does not stay up:\n    sorry, no agent\n", failed.said)
@@ -238,7 +238,7 @@ def test_a_version_too_far_is_refused_and_an_image_that_does_not_run_taken_back(
     assert "the store as it was: `fab store-restore " in failed.said
     # The server that was taken back has just started.
     wait_for(lambda: grown.fab("store-status").status == 0, 30, "the store to be whole again")
-    assert servers(grown) == ({"host1", "host3", "host4"}, "consul:1.8.7")
+    assert servers(grown) == (voters, "consul:1.8.7")
     assert [name for name in NAMES if "broken" in grown.do(name, "docker images; docker ps -a")] == []
     assert grown.living(*NAMES) == before
 
