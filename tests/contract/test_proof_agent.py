@@ -213,6 +213,7 @@ while True:
     says = {
         "right": head(0x8180, 1) + a(address),
         "late": head(0x8180, 1) + a(address) if asked[name] > 2 else None,
+        "new": head(0x8180, 1) + a(address) if asked[name] > 1 else head(0x8182, 0),
         "alias": head(0x8180, 2) + a(alias, kind=5) + a(address),
         "six": head(0x8180, 2) + a(bytes(16), kind=28) + a(address),
         "wrong": head(0x8180, 1) + a(b"\\x0a\\x09\\x09\\x09"),
@@ -246,6 +247,7 @@ def test_whatever_a_resolver_answers_is_told(spaces, pids):
     told = {
         "right": address,
         "late": address,
+        "new": address,
         "alias": address,
         "six": address,
         "wrong": "10.9.9.9",

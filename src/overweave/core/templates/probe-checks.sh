@@ -12,8 +12,11 @@ fragments() { # how many fragments this container has ever made
   awk '/^Ip:/ { if (h) print $n["FragCreates"]; else for (h = i = 1; i <= NF; i++) n[$i] = i }' /proc/net/snmp
 }
 
-resolve() { # the first address of a name
-  nslookup "$1" 2>/dev/null | sed -n '/^Name:/,$s/^Address[^:]*: *\([0-9.]*\).*/\1/p' | head -n 1
+resolve() { # the first address of a name, of three tries: that of a new container may still be on its way
+  for pause in 0 1 1; do
+    sleep "$pause"
+    nslookup "$1" 2>/dev/null | sed -n '/^Name:/,$s/^Address[^:]*: *\([0-9.]*\).*/\1/p' | head -n 1 | grep . && return
+  done
 }
 
 small() { # the round trip of one small packet, of three tries

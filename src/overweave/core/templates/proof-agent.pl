@@ -46,8 +46,9 @@ sub ask_names {
             }
             my ($number, $flags, $asked, $answers) = unpack 'n n n n', $packet;
             next unless defined $answers and $dns{$number} and !$dns{$number}{answer};
+            # A no is not final: in a swarm, the name of a new container comes with the next rounds of gossip.
             $dns{$number}{answer} = first_address($packet, $asked, $answers)
-                // ($flags & 15 ? 'rcode ' . ($flags & 15) : 'no address');
+                or $dns{$number}{error} = $flags & 15 ? 'rcode ' . ($flags & 15) : 'no address';
         }
     };
     $read{ fileno $resolver } = $answered;
@@ -56,7 +57,7 @@ sub ask_names {
         my $name = join '', map { chr(length) . $_ } @labels;
         $dns{$to} = { query => pack('n6', $to, 0x0100, 1, 0, 0, 0) . "$name\0" . pack('n n', 1, 1) };
     }
-    for my $delay (0, 0.4, 1.2) {
+    for my $delay (0, 0.4, map { 0.8 * $_ } 1 .. $patience / 0.8) {
         after($delay, sub {
             for my $its (grep { !$_->{answer} } values %dns) {
                 defined send $resolver, $its->{query}, 0 or $its->{error} = name($! + 0);

@@ -31,6 +31,7 @@ STUBS = {
     "nslookup": r"""
         [ $# = 1 ] || exit 1
         printf 'Server:\t\t127.0.0.11\nAddress:\t127.0.0.11:53\n\n'
+        [ "$1" = "$NEW_NAME" ] && mkdir "$LOG.asked" && exit 1
         for known in $DNS; do
             [ "${known%=*}" = "$1" ] || continue
             if [ "$OLD_NSLOOKUP" ]; then
@@ -265,3 +266,7 @@ def test_one_exec_a_host_begins_with_the_host_after_it_and_leaves_out_what_is_no
     assert hosts["c"].asked == [("probe-a", "10.211.0.1")]
     good = Verdict(True, "x")
     assert found == {pair: {"dns": good, "tcp": good} for pair in wanted}
+
+
+def test_a_name_that_is_unknown_at_first_is_asked_for_again(box):
+    assert box.check(NEW_NAME="p-a")["p-a"]["dns"] == Verdict(True, PEERS["p-a"])
