@@ -1,0 +1,49 @@
+"""Errors in finalizers are told, except where the stack has ended."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+CONFTEST = f"""\
+import sys
+sys.path.insert(0, {str(Path(__file__).parents[2])!r})
+from tests.finalizers import _ignore_finalizers_without_stack
+"""
+TESTS = """\
+import pytest
+
+class Closing:
+    def __del__(self, calls=10):
+        calls and self.__del__(calls - 1)
+
+class Endless:
+    def __del__(self):
+        self.__del__()
+
+def descend():
+    Closing()
+    descend()
+
+def test_at_the_end_of_the_stack():
+    with pytest.raises(RecursionError):
+        descend()
+
+def test_with_a_broken_finalizer():
+    Endless()
+"""
+
+
+def test_only_a_finalizer_that_had_room_is_told(tmp_path):
+    (tmp_path / "conftest.py").write_text(CONFTEST)
+    (tmp_path / "test_it.py").write_text(TESTS)
+    ran = subprocess.run(
+        (sys.executable, "-m", "pytest", "-q"),
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        env={"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+    )
+    assert "2 passed, 1 warning" in ran.stdout, ran.stdout
+    assert "Endless.__del__" in ran.stdout
