@@ -45,6 +45,17 @@ def join(bed: Bed, name: str, options: str = "", role: str = "worker") -> None:
     wait_for(lambda: "docker_gwbridge" in bed.do(name, "docker network ls"), 30, "the node's networks")
 
 
+def remove_ingress(bed: Bed) -> None:
+    """Each engine lists its own copy for a moment longer, managers too."""
+
+    def listed(name: str) -> str:
+        return bed.do(name, "docker network ls")
+
+    wait_for(lambda: "docker_gwbridge" in listed("host1"), 30, "the node's networks")
+    bed.do("host1", "yes | docker network rm ingress")
+    wait_for(lambda: not any("ingress" in listed(host.name) for host in bed.hosts), 30, "the end of ingress")
+
+
 def await_node(bed: Bed, name: str, state: str) -> None:
     listed = "docker node ls --format '{{.Hostname}} {{.Status}}' || :"
     wait_for(lambda: f"{name} {state}" in bed.do("host1", listed), 90, f"{name} to be {state}")

@@ -7,6 +7,7 @@ from functools import partial
 
 import pytest
 from tests.lab.bed import GREEN
+from tests.lab.swarms import remove_ingress
 
 from overweave.lab.waiting import wait_for
 
@@ -51,7 +52,7 @@ def test_a_swarm_is_taken_as_it_is_and_what_is_wrong_with_it_is_told_with_what_m
     begun.do("host1", "docker node update --availability pause host3")
     begun.do("host2", f"mkdir -p /etc/docker; echo '{{\"live-restore\": true}}' > {FILE}")
     begun.undo.append(lambda: begun.do("host2", f"rm -f {FILE}"))
-    begun.do("host1", "yes | docker network rm ingress")
+    remove_ingress(begun)
     found = begun.fab("doctor")
     assert found.status == 1, found
     for said in (

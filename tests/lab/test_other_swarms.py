@@ -11,7 +11,7 @@ import shutil
 import pytest
 from tests.lab import swarms
 from tests.lab.bed import NOTHING_TO_DO, load
-from tests.lab.swarms import LAN, begin, join
+from tests.lab.swarms import LAN, begin, join, remove_ingress
 from tests.lab.world import missed
 
 from overweave.lab import faults
@@ -32,13 +32,6 @@ def form(make):
 def second_addresses(bed, net=SECOND):
     for host in bed.hosts:
         bed.do(host.name, f"ip address add {net}.1{host.number}/24 dev eth0")
-
-
-def remove_ingress(bed):
-    wait_for(lambda: "docker_gwbridge" in bed.do("host1", "docker network ls"), 30, "the node's networks")
-    bed.do("host1", "yes | docker network rm ingress")
-    for name in ("host1", "host2"):
-        wait_for(lambda name=name: "ingress" not in bed.do(name, "docker network ls"), 30, "its end")
 
 
 @form
