@@ -35,6 +35,10 @@ class OrderedChannel(paramiko.Channel):
         return channel
 
     def close(self) -> None:
+        # Else output that arrives just now is announced on the closed pipe of `fileno`, and that error ends
+        # the whole connection.
+        for buffer in (self.in_buffer, self.in_stderr_buffer):
+            buffer.set_event(threading.Event())
         super().close()
         self._send_ends()
 
