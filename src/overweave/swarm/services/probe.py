@@ -160,7 +160,7 @@ def ask(
 
     def check(own: str) -> dict[str, Verdict]:
         robin, virtual = services.names
-        words = (robin, "1", virtual, str(times))
+        words = (str(len(nodes)), robin, "1", virtual, str(times))
         done = writers[own].do(
             change_script(f"{EXEC} || :", containers[own], CLIENT, str(PORT), str(PATIENCE), *words)
         )
