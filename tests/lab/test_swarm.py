@@ -15,6 +15,7 @@ pytestmark = pytest.mark.lab
 TOKEN = "SWMTKN"
 RESTARTS = "systemctl reset-failed docker; systemctl restart docker"
 KEY = "/var/lib/docker/swarm/certificates/swarm-node.key"
+CERTIFICATE = KEY.replace(".key", ".crt")
 LISTED = "docker node ls 2> /dev/null | grep -v Unreachable || :"
 """Who is there; nobody without a leader."""
 
@@ -160,9 +161,9 @@ def test_a_manager_that_is_locked_is_told_and_opened(swarm):
 def test_one_manager_goes_on_alone_where_the_others_are_lost(swarm):
     """Of two managers one is gone: no majority is left. A worker, and what runs on it, stays."""
     swarm.do("host1", "docker node demote host3")
-    # The swarm does that in the background, and puts it off while a manager has just restarted.
-    manages = "docker info --format '{{.Swarm.ControlAvailable}}'"
-    wait_for(lambda: swarm.do("host3", manages) == "false\n", 60, "host3 to be a worker")
+    # It stops managing at once, but would come back as a manager until it has a new certificate, 5 s later.
+    subject = f"openssl x509 -noout -subject -in {CERTIFICATE}"
+    wait_for(lambda: "swarm-worker" in swarm.do("host3", subject), 60, "host3 to be a worker")
     book = ("runbook.recover-lost-swarm", "--from", "host1", "-H", "host1", "--yes")
     refused = swarm.fab(*book)
     assert refused.status == 4
