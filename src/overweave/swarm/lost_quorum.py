@@ -83,12 +83,22 @@ ALONE = "too few managers are left for a quorum"
 def survivors(facts: FleetFacts) -> dict[str, str]:
     """Hosts whose engines run and are managers, with their addresses. A manager that restarts while there is
     no leader no longer calls itself one, but still lists itself among the managers."""
-    managers = {}
+    managers, workers = {}, _workers(facts)
     for name in facts.fleet.names:
         member = _member(facts, name)
-        if member.there and (member.manager or member.address in member.managers):
+        if member.there and (member.manager or member.address in member.managers.keys() - workers):
             managers[name] = member.address
     return managers
+
+
+def _workers(facts: FleetFacts) -> set[str]:
+    """The addresses of hosts with a worker's certificate. One that was demoted just as the quorum was lost
+    may still be listed as a manager, but never votes again."""
+    return {
+        _member(facts, name).address
+        for name, host in facts.hosts.items()
+        if host.node_certificate and not host.node_certificate.manager
+    }
 
 
 def elsewhere(facts: FleetFacts) -> dict[str, int]:
@@ -172,6 +182,7 @@ def _others(facts: FleetFacts, left: dict[str, str], answering: Collection[str])
             fix="run `fab doctor`; if there is still no leader, `journalctl -u docker` on a manager says why",
         )
         return
+    workers = _workers(facts)
     for address in others:
         if address in answering:
             yield error(
@@ -180,7 +191,7 @@ def _others(facts: FleetFacts, left: dict[str, str], answering: Collection[str])
                 matters="it would stay in the old swarm, beside the recovered one",
                 fix="name its host, too",
             )
-        else:
+        elif address not in workers:
             yield warning(
                 "recover.gone",
                 f"the manager at {address} is treated as gone for good",

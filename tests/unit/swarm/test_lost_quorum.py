@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import UTC, datetime
 
 import pytest
 from tests.unit.sessions import Fleet
 
 from overweave.core.command import Result
 from overweave.core.errors import ConnectionProblem, EngineError, Refused, UsageError
+from overweave.overlay.look import look
+from overweave.remote.facts.swarm.certificate import NodeCertificate
 from overweave.remote.steps import RestartEngine, TakeOverSwarm
-from overweave.swarm.lost_quorum import make_recovery, wanted
+from overweave.swarm.lost_quorum import findings, make_recovery, wanted
 
 SWARM = {"backend": "swarm", "store": {}}
 
@@ -82,6 +85,26 @@ def test_managers_that_answer_and_are_not_named_count(fleet):
     assert refused(Refused, fleet.session("host1"), "host1").startswith(
         "enough managers are alive for a quorum: 2 of 3"
     )
+
+
+@pytest.mark.parametrize(
+    ("manager", "seen"),
+    [
+        (True, "enough managers are alive for a quorum: 2 of 3"),
+        (False, "the manager at 10.0.0.12 is treated as gone for good"),
+    ],
+    ids=["restarted manager", "worker"],
+)
+def test_a_host_that_lists_itself_as_a_manager_votes_only_with_such_a_certificate(fleet, manager, seen):
+    facts = look(fleet.session("host1", "host3"))
+    host, now = facts.hosts["host3"], datetime.now(UTC)
+    host = replace(
+        host,
+        engine=replace(host.engine, member=replace(host.engine.member, manager=False)),
+        node_certificate=NodeCertificate(now, now, now, "node3", manager),
+    )
+    found = findings(replace(facts, hosts=facts.hosts | {"host3": host}), "host1", (), locks=False)
+    assert [finding.seen for finding in found] == [seen]
 
 
 def test_behind_a_run_that_was_broken_off_nothing_is_taken_over():
