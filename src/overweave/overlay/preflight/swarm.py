@@ -14,7 +14,7 @@ from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.swarm.nodes import LOCKED
+from overweave.remote.facts.swarm.nodes import ERROR, LOCKED, Member
 
 from .engine import missing
 from .engine_settings import forbidding_swarm
@@ -122,6 +122,16 @@ def network_name(facts: FleetFacts) -> list[Finding]:
     ]
 
 
+def _fix_of_state(member: Member, host: HostFacts) -> str:
+    # An engine that has started its node again forgets the reason, but not the state (measured with 20.10.5).
+    if member.state == ERROR and not member.error:
+        return (
+            "its node has failed before, and the engine says so until it restarts: `systemctl restart "
+            "docker` there, which stops its containers"
+        )
+    return FIXES.get(member.state) or f"fix that; or, {how_to_leave(host)}"
+
+
 def membership(facts: FleetFacts) -> list[Finding]:
     """Hosts that are in a swarm have to be in the same one, and a manager has to be there to let others
     in."""
@@ -133,7 +143,7 @@ def membership(facts: FleetFacts) -> list[Finding]:
             f"the engine is in a swarm that is {one_line(member.state, 40)}"
             + (f": {one_line(member.error, 200)}" if member.error and member.state != LOCKED else ""),
             host=name,
-            fix=FIXES.get(member.state) or f"fix that; or, {how_to_leave(facts.hosts[name])}",
+            fix=_fix_of_state(member, facts.hosts[name]),
         )
         for name, member in peers.items()
         if not member.active

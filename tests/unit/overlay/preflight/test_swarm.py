@@ -213,6 +213,12 @@ def test_a_name_that_no_network_of_a_swarm_can_have(name, accepted):
             "fix that; or, if nobody needs that swarm, `docker swarm leave` there",
         ),
         (
+            {"state": "error"},
+            "the engine is in a swarm that is error",
+            "its node has failed before, and the engine says so until it restarts: `systemctl restart "
+            "docker` there, which stops its containers",
+        ),
+        (
             {"state": "error", "error": "x" * 300},
             f"the engine is in a swarm that is error: {'x' * 198} …",
             "fix that; or, if nobody needs that swarm, `docker swarm leave` there",
