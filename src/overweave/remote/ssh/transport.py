@@ -10,6 +10,7 @@ from typing import Any, ClassVar
 
 import paramiko
 from paramiko.common import CONNECTION_FAILED_CODE, cMSG_GLOBAL_REQUEST
+from paramiko.transport import ChannelMap
 
 from .channel import HANDLERS, OrderedChannel
 from .silence import SILENCE_SECONDS, Watched
@@ -40,6 +41,23 @@ class NotOpened(paramiko.ChannelException):
         return str(self.text)
 
 
+class _Channels(ChannelMap):
+    """Orders each channel before its first message, and keeps it for the thread that is opening it."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._opening = threading.local()
+
+    def put(self, chanid: int, chan: paramiko.Channel) -> None:
+        self._opening.channel = OrderedChannel.of(chan)
+        super().put(chanid, chan)
+
+    def take_newest(self) -> paramiko.Channel | None:
+        """The channel that this thread has begun to open, even if it has ended since."""
+        channel: paramiko.Channel | None = vars(self._opening).pop("channel", None)
+        return channel
+
+
 class OrderedTransport(paramiko.Transport):
     _channel_handler_table: ClassVar = paramiko.Transport._channel_handler_table | HANDLERS  # type: ignore[attr-defined]
     # paramiko has GCM last, behind 3DES. It needs no second pass over the data for a MAC.
@@ -54,9 +72,9 @@ class OrderedTransport(paramiko.Transport):
             # paramiko leaves Nagle's algorithm on, which holds the second of two messages back for 40 ms.
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._watched = Watched(sock, self.silence_seconds)
-        self._opening = threading.local()
         self._not_opened: dict[int, NotOpened] = {}
         super().__init__(self._watched, *args, **options)  # type: ignore[arg-type]
+        self._channels = _Channels()
 
     def close(self) -> None:
         if isinstance(sock := self._watched.beneath, socket.socket):
@@ -97,10 +115,6 @@ class OrderedTransport(paramiko.Transport):
         m.rewind()
         super()._parse_disconnect(m)  # type: ignore[misc]
 
-    def _next_channel(self) -> int:
-        self._opening.number = number = super()._next_channel()  # type: ignore[misc]
-        return int(number)
-
     def _parse_channel_open_failure(self, m: paramiko.Message) -> None:
         # paramiko keeps one reason at a time, and gives it to whichever thread asks first.
         number, code, text = m.get_int(), m.get_int(), m.get_text()
@@ -113,12 +127,18 @@ class OrderedTransport(paramiko.Transport):
     def open_channel(self, *args: Any, **options: Any) -> paramiko.Channel:
         """Raises `NotOpened`, or `TimeoutError` if the host does not answer in time."""
         options["timeout"] = seconds = options.get("timeout") or OPEN_SECONDS
-        started, self._opening.number = time.monotonic(), -1
+        started = time.monotonic()
         try:
-            return OrderedChannel.of(super().open_channel(*args, **options))
+            return super().open_channel(*args, **options)
         except paramiko.SSHException as e:
-            if refusal := self._not_opened.pop(self._opening.number, None):
+            channel = self._channels.take_newest()
+            if channel and (refusal := self._not_opened.pop(channel.chanid, None)):
                 raise refusal from e
+            # paramiko takes a channel for refused if the host has already answered on it and closed it.
+            if channel and channel.active and self.is_active():
+                return channel
             if not self.is_active() or time.monotonic() - started < seconds:
                 raise
             raise TimeoutError(f"no answer within {seconds:g} s") from e
+        finally:
+            self._channels.take_newest()
