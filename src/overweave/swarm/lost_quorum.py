@@ -86,7 +86,8 @@ def survivors(facts: FleetFacts) -> dict[str, str]:
     managers, workers = {}, _workers(facts)
     for name in facts.fleet.names:
         member = _member(facts, name)
-        if member.there and (member.manager or member.address in member.managers.keys() - workers):
+        is_listed = member.address in member.managers and member.address not in workers
+        if member.there and (member.manager or is_listed):
             managers[name] = member.address
     return managers
 
