@@ -8,19 +8,19 @@ from ipaddress import IPv4Address, IPv4Interface
 
 from overweave.core.findings import Finding, Severity, note, warning
 from overweave.core.model import Fleet
-from overweave.core.printable import one_line
-from overweave.overlay.addresses import Advertise, addresses, underlay_addresses
+from overweave.overlay.addresses import Advertise, addresses
 from overweave.overlay.swarm_mode.endpoints import control_addresses
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.tunnel import INTERFACE
-from overweave.remote.firewall.judge import Dropped, drops
-from overweave.remote.firewall.remedy import remedy, ruler
-from overweave.remote.firewall.rules import Act, Packet, Span, Table, Tool, What
+from overweave.remote.firewall.judge import Dropped, address_ranges, drops
+from overweave.remote.firewall.remedy import culprit, remedy
+from overweave.remote.firewall.rules import Act, Packet, Tool
 
 from .engine_settings import writes_no_rules
+from .firewall_tunnel import tunnel_port as tunnel_port
 from .needed_ports import GOSSIP, needs_by_host, of_vxlan
 from .samples import Samples
 
@@ -91,7 +91,7 @@ def _judge_plane(
             continue
         own = _interface(facts.hosts[name], advertise[name].address)
         tables = machine.firewall.tables
-        few = {*samples.peers(name, _address_ranges(tables)), *fleet.servers, *fleet.managers}
+        few = {*samples.peers(name, address_ranges(tables)), *fleet.servers, *fleet.managers}
         for outgoing in (False, True):
             tried = _needed(fleet, name, few, advertise, ports, outgoing=outgoing)
             if not any(any(drops(tables, packet)) for packet in tried):
@@ -116,19 +116,12 @@ def _judge_plane(
                 yield _Verdict(name, dropped, shown, peers, dropped.certain and bool(lost), outgoing, own)
 
 
-def _address_ranges(tables: Iterable[Table]) -> Iterator[Span]:
-    for rule in (rule for table in tables for chain in table.chains.values() for rule in chain.rules):
-        for condition in rule.conditions:
-            if condition.what in (What.SOURCE, What.DESTINATION):
-                yield from condition.spans
-
-
 def _as_finding(facts: FleetFacts, verdict: _Verdict, frames: Port) -> Finding:
     ports = ", ".join(dict.fromkeys(f"{p.protocol} {p.port}" for p in verdict.packets))
     return Finding(
         "firewall.output" if verdict.outgoing else "firewall.input",
         Severity.ERROR if verdict.certain else Severity.NOTE,
-        f"{_rule_and_table(verdict.dropped)} {'drops' if verdict.certain else 'may drop'} {ports} "
+        f"{culprit(verdict.dropped)} {'drops' if verdict.certain else 'may drop'} {ports} "
         f"{'to' if verdict.outgoing else 'from'} {', '.join(verdict.peers)}",
         _matters(verdict.packets, frames),
         remedy(
@@ -181,14 +174,6 @@ def _needed(
             yield Packet(port.protocol, *ends, port.number, interface, outgoing)
 
 
-def _rule_and_table(dropped: Dropped) -> str:
-    table = dropped.table
-    where = f"table {one_line(table.name, 60)} ({ruler(dropped)})"
-    if dropped.rule is None:
-        return f"the policy of {one_line(dropped.chain.name, 60)}, {where},"
-    return f"`{one_line(dropped.rule.text, 300)}`, {where},"
-
-
 def _matters(packets: Sequence[Packet], frames: Port) -> str:
     ports = {_port_of(p) for p in packets}
     if frames in ports:
@@ -196,40 +181,6 @@ def _matters(packets: Sequence[Packet], frames: Port) -> str:
     if not ports.isdisjoint(need.port for need in GOSSIP):
         return "engines would not know of each other's containers (moby/swarmkit#1434)"
     return "engines would not register in the store (moby/swarmkit#1434)"
-
-
-def tunnel_port(facts: FleetFacts) -> list[Finding]:
-    """Rules that drop the calls of a tunnel's peers. One that runs goes on while the kernel remembers it."""
-    if not facts.fleet.tunnel:
-        return []
-    port, cards = facts.fleet.tunnel.port, underlay_addresses(facts)[0]
-    callers: dict[str, list[IPv4Address]] = {}
-    for name, card in cards.items():
-        for entry in facts.hosts[name].tunnel.entries:
-            if entry.begins:
-                callers.setdefault(entry.endpoint, []).append(IPv4Address(card.address))
-    findings = []
-    for name, card in cards.items():
-        if name not in facts.machines:
-            continue
-        firewall, own = facts.machines[name].firewall, _interface(facts.hosts[name], card.address)
-        # Others may come by a router, with an address that nobody knows here.
-        sources = (a for a in callers.get(f"{own.ip}:{port}", ()) if a in own.network or a.is_global)
-        packets = (Packet("udp", source, own.ip, port, card.interface) for source in sources)
-        if lost := [
-            (p, dropped) for p in packets for dropped in drops(firewall.tables, p) if dropped.certain
-        ]:
-            rule = lost[0][1]
-            findings.append(
-                warning(
-                    "tunnel.firewall",
-                    f"{_rule_and_table(rule)} drops udp {port}, at which other hosts call its tunnel",
-                    matters="they may not find it again after a pause or a boot",
-                    fix=remedy(rule, [packet for packet, _ in lost], own=own, tool=firewall.tool),
-                    host=name,
-                )
-            )
-    return findings
 
 
 def flavours(facts: FleetFacts) -> list[Finding]:

@@ -15,6 +15,7 @@ from overweave.remote.facts.survey import Survey
 from overweave.remote.facts.tunnel import FOLDER, MANAGERS, UNIT, UNIT_FILE
 
 from .directions import arrows
+from .firewall_tunnel import cut_by_rules
 
 
 def tools(facts: FleetFacts) -> list[Finding]:
@@ -140,7 +141,8 @@ def ways(facts: FleetFacts) -> list[Finding]:
     ]
     wanted = connections(facts)
     findings += _relayed(facts.survey, wanted.relayed, tunnel.port)
-    if cut_off := wanted.cut_off:
+    explained = cut_by_rules(facts) if wanted.cut_off else ()
+    if cut_off := tuple(pair for pair in wanted.cut_off if pair not in explained):
         findings.append(
             error(
                 "tunnel.ways",

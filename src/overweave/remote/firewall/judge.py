@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from .rules import INCOMING, OUTGOING, Act, Chain, Packet, Rule, Table
+from .rules import INCOMING, OUTGOING, Act, Chain, Packet, Rule, Span, Table, What
 
 RULES_LIMIT = 100_000
 """The most rules that are read for one packet and table. What later rules do is unknown."""
 DEPTH_LIMIT = 100
 """The most chains inside each other. Kernels allow 16."""
+GUARD = "overweave"
+"""Our own tables. They drop what goes past the tunnel, so the fault is the route and never their rule."""
 
 
 @dataclass(frozen=True)
@@ -42,7 +44,8 @@ def drops(tables: Iterable[Table], packet: Packet) -> Iterator[Dropped]:
     A packet that one table accepts still has to pass all others.
     """
     hooks = OUTGOING if packet.outgoing else INCOMING
-    met = [(table, chain) for table in tables for chain in table.chains.values() if chain.hook in hooks]
+    foreign = (table for table in tables if table.name != GUARD)
+    met = [(table, chain) for table in foreign for chain in table.chains.values() if chain.hook in hooks]
     for table, chain in sorted(met, key=lambda entry: (hooks.index(entry[1].hook), entry[1].priority)):
         walk = _Walk(table.chains, packet)
         outcome = walk.through(chain)
@@ -53,6 +56,14 @@ def drops(tables: Iterable[Table], packet: Packet) -> Iterator[Dropped]:
             last = None if by_policy or not outcome.drops else outcome.drops[-1]
             first = outcome.drops[0] if outcome.drops else None
             yield Dropped(table, chain, last if certain else first, certain, tuple(walk.walked))
+
+
+def address_ranges(tables: Iterable[Table]) -> Iterator[Span]:
+    """The addresses that rules name. Between the edges of these ranges, all addresses are treated alike."""
+    for rule in (rule for table in tables for chain in table.chains.values() for rule in chain.rules):
+        for condition in rule.conditions:
+            if condition.what in (What.SOURCE, What.DESTINATION):
+                yield from condition.spans
 
 
 class _Walk:

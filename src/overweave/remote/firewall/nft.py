@@ -36,6 +36,7 @@ META = {
     "oifname": What.OUT_OF,
     "oif": What.OUT_OF,
 }
+STATUS = {"dnat": "dnat", "snat": "snat", "seen-reply": "established", "assured": "established"}
 NUMBERS = (What.SOURCE, What.DESTINATION, What.PORT, What.SOURCE_PORT)
 
 Json = Any
@@ -204,7 +205,8 @@ def _conditions(left: Json, values: list[Json]) -> Iterator[Condition]:
     elif kind == "ct" and about.get("key") == "state":
         what = What.STATE
     elif kind == "ct" and about.get("key") == "status":
-        yield from _if_all(values, {"dnat": False, "snat": False, "seen-reply": False, "assured": False})
+        states = [STATUS.get(str(v)) for v in values]
+        yield Condition(What.STATE, names=tuple(s for s in states if s), partial=None in states)
         return
     if what is None:
         yield UNKNOWN

@@ -33,13 +33,24 @@ def ruler(dropped: Dropped) -> str:
     return {Tool.NFT: "nft", Tool.IPTABLES_LEGACY: "iptables-legacy"}.get(dropped.table.tool, "iptables")
 
 
-def remedy(dropped: Dropped, packets: Sequence[Packet], *, own: IPv4Interface, tool: Tool | None) -> str:
+def culprit(dropped: Dropped) -> str:
+    """The rule and its table, as the subject of a sentence."""
+    where = f"table {one_line(dropped.table.name, 60)} ({ruler(dropped)})"
+    if dropped.rule is None:
+        return f"the policy of {one_line(dropped.chain.name, 60)}, {where},"
+    return f"`{one_line(dropped.rule.text, 300)}`, {where},"
+
+
+def remedy(
+    dropped: Dropped, packets: Sequence[Packet], *, own: IPv4Interface | None, tool: Tool | None
+) -> str:
     """The command that lets all of ``packets`` through the chain that drops them.
 
-    ``own`` is the address of this host with its network. ``tool`` is the variant that plain `iptables` runs.
+    ``own`` is the address of this host with its network, or None to open the ports for all addresses.
+    ``tool`` is the variant that plain `iptables` runs.
     """
     outgoing = packets[0].outgoing
-    others = _others(packets, own)
+    others = _others(packets, own) if own else []
     by_protocol: dict[str, list[int]] = {}
     for packet in packets:
         ports = by_protocol.setdefault(packet.protocol, [])
@@ -50,7 +61,7 @@ def remedy(dropped: Dropped, packets: Sequence[Packet], *, own: IPv4Interface, t
             return " && ".join(
                 _ufw(dropped, protocol, ports, other, outgoing=outgoing)
                 for protocol, ports in by_protocol.items()
-                for other in others
+                for other in others or ["any"]
             )
         case "firewalld":
             return _firewalld(dropped, by_protocol, outgoing=outgoing)
@@ -81,6 +92,8 @@ def _ufw(dropped: Dropped, protocol: str, ports: Sequence[int], other: str, *, o
     listed = ",".join(map(str, ports))
     if outgoing:
         return f"ufw {where}allow out proto {protocol} to {other} port {listed}"
+    if other == "any":
+        return f"ufw {where}allow {listed}/{protocol}"
     return f"ufw {where}allow proto {protocol} from {other} to any port {listed}"
 
 
@@ -133,17 +146,17 @@ def _iptables(
 ) -> str:
     program = "iptables" if dropped.table.tool is tool else IPTABLES[dropped.table.tool]
     table = "" if dropped.table.name == "filter" else f" -t {_word(dropped.table.name)}"
-    end = f"-{'d' if outgoing else 's'} {','.join(others)}"
+    end = f" -{'d' if outgoing else 's'} {','.join(others)}" if others else ""
     port = f"--dport {ports[0]}" if len(ports) == 1 else f"-m multiport --dports {','.join(map(str, ports))}"
-    return f"{program}{table} -I {_word(dropped.chain.name)} -p {protocol} {end} {port} -j ACCEPT"
+    return f"{program}{table} -I {_word(dropped.chain.name)} -p {protocol}{end} {port} -j ACCEPT"
 
 
 def _nft(
     dropped: Dropped, protocol: str, ports: Sequence[int], others: Sequence[str], *, outgoing: bool
 ) -> str:
-    end = f"ip {'daddr' if outgoing else 'saddr'} {_set(others)}"
+    end = f" ip {'daddr' if outgoing else 'saddr'} {_set(others)}" if others else ""
     where = f"{dropped.table.family} {_word(dropped.table.name)} {_word(dropped.chain.name)}"
-    return f"nft insert rule {where} {end} {protocol} dport {_set(ports)} accept"
+    return f"nft insert rule {where}{end} {protocol} dport {_set(ports)} accept"
 
 
 def _set(values: Sequence[object]) -> str:

@@ -33,7 +33,7 @@ class What(StrEnum):
 @dataclass(frozen=True)
 class Packet:
     """The first packet of a connection. It comes in on ``interface``, or leaves there if it is
-    ``outgoing``."""
+    ``outgoing``. With ``established`` it is a later one. ``source_port`` is 0 for any free port."""
 
     protocol: str
     source: IPv4Address
@@ -41,6 +41,8 @@ class Packet:
     port: int
     interface: str
     outgoing: bool = False
+    established: bool = False
+    source_port: int = 0
 
 
 @dataclass(frozen=True)
@@ -71,13 +73,15 @@ class Condition:
                 return self._within(int(packet.destination))
             case What.PORT:
                 return self._within(packet.port)
+            case What.SOURCE_PORT if packet.source_port:
+                return self._within(packet.source_port)
             case What.SOURCE_PORT:
                 # It may be any free port, so only a range of all ports certainly has it.
                 return True if (0, 65535) in self.spans else None
             case What.PROTOCOL:
                 return packet.protocol in self.names
             case What.STATE:
-                return "new" in self.names
+                return ("established" if packet.established else "new") in self.names
             case What.INTO:
                 return False if packet.outgoing else self._named(packet.interface)
             case What.OUT_OF:

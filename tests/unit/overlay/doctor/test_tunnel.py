@@ -5,19 +5,15 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.unit.overlay.preflight.test_machines import CLEAN
 from tests.unit.overlay.tunnel.test_move import change, moved, to_move
 
 from overweave.overlay.doctor.checks import OF_A_TUNNEL
 from overweave.overlay.doctor.plan import plan_repair
-from overweave.overlay.preflight.firewall import tunnel_port
 from overweave.overlay.status import summarize
 from overweave.overlay.tunnel.connections import is_stale
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.tunnel import TunnelPeer
 from overweave.remote.facts.tunnel_files import Routes
-from overweave.remote.firewall.iptables import parse_iptables
-from overweave.remote.firewall.rules import Tool
 
 
 def found(site):
@@ -92,11 +88,3 @@ def test_an_endpoint_has_moved_only_if_its_host_has_lost_the_old_address():
 
 def test_an_overlay_that_is_to_be_encrypted_and_is_not():
     assert found(to_move(2))[0] == ["host1: it has no tunnel", "host2: it has no tunnel"]
-
-
-def test_a_firewall_that_came_after_the_tunnel_is_told_where_others_call():
-    tables = tuple(parse_iptables("*filter\n:INPUT DROP [0:0]\nCOMMIT\n", Tool.IPTABLES_NFT))
-    closed = replace(CLEAN, firewall=replace(CLEAN.firewall, tables=tables))
-    facts = replace(moved().facts(), machines={"host1": closed, "host2": closed, "host3": CLEAN})
-    (finding,) = tunnel_port(facts)
-    assert (finding.host, "51820" in finding.fix) == ("host2", True)

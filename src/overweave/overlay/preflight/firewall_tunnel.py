@@ -1,0 +1,209 @@
+"""Would a host's packet filter drop the tunnel's own packets?
+
+Two hosts need one of them to call the other. So a firewall that lets in only replies, as a router does, cuts
+a host off only from those that it can't call.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from ipaddress import IPv4Address
+
+from overweave.core.findings import Finding, error, warning
+from overweave.overlay.addresses import Advertise, underlay_addresses
+from overweave.overlay.tunnel.connections import Pair, connections
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.parsing import ipv4, number
+from overweave.remote.firewall.judge import Dropped, address_ranges, drops
+from overweave.remote.firewall.remedy import culprit, remedy
+from overweave.remote.firewall.rules import Packet
+from overweave.remote.steps import some
+
+
+@dataclass(frozen=True)
+class _Loss:
+    """A rule of ``host`` drops a packet from or to ``peer``."""
+
+    host: str
+    peer: str
+    dropped: Dropped
+    packet: Packet
+
+
+def tunnel_port(facts: FleetFacts) -> list[Finding]:
+    """One finding for each host whose rules drop the tunnel's port: an error if that cuts it off from a peer,
+    a warning if the tunnel depends on the host calling first."""
+    cutting: dict[str, list[_Loss]] = {}
+    hindering: dict[str, list[_Loss]] = {}
+    for _, losses, cut in _judge_pairs(facts):
+        for loss in losses:
+            (cutting if cut else hindering).setdefault(loss.host, []).append(loss)
+    return [
+        _as_finding(facts, name, cutting.get(name) or hindering[name], cut=name in cutting)
+        for name in facts.fleet.names
+        if name in cutting or name in hindering
+    ]
+
+
+def cut_by_rules(facts: FleetFacts) -> frozenset[Pair]:
+    """The pairs without a connection that an error of `tunnel_port` covers, in the order of the fleet. That
+    includes those whose possible relay is cut off by a rule."""
+    apart = {frozenset(pair): bool(losses) for pair, losses, cut in _judge_pairs(facts) if cut}
+    cut_off = connections(facts).cut_off
+    unexplained = {frozenset(pair) for pair in cut_off if not apart.get(frozenset(pair))}
+    return frozenset(
+        (a, b)
+        for a, b in cut_off
+        if frozenset((a, b)) not in unexplained
+        or any(
+            unexplained.isdisjoint((frozenset((a, relay)), frozenset((b, relay))))
+            for relay in facts.fleet.names
+            if relay not in (a, b)
+        )
+    )
+
+
+def _as_finding(facts: FleetFacts, name: str, losses: list[_Loss], *, cut: bool) -> Finding:
+    by_rule: dict[str, list[_Loss]] = {}
+    for loss in losses:
+        by_rule.setdefault(culprit(loss.dropped), []).append(loss)
+    seen, fixes = [], []
+    for rule, lost in by_rule.items():
+        packets = [loss.packet for loss in lost]
+        ports = ", ".join(dict.fromkeys(str(packet.port) for packet in packets))
+        peers = some(dict.fromkeys(loss.peer for loss in lost))
+        seen.append(
+            f"{rule} drops the tunnel's udp {ports} {'to' if packets[0].outgoing else 'from'} {peers}"
+        )
+        # WireGuard answers only its peers, and their addresses may change.
+        fixes.append(remedy(lost[0].dropped, packets, own=None, tool=facts.machines[name].firewall.tool))
+    matters = (
+        "no packet of the overlay passes between them"
+        if cut
+        else "they may not find it again after a pause or a boot"
+    )
+    fix = " && ".join(dict.fromkeys(fixes))
+    return (error if cut else warning)(
+        "firewall.tunnel", "; ".join(seen), matters=matters, fix=fix, host=name
+    )
+
+
+def _judge_pairs(facts: FleetFacts) -> Iterator[tuple[Pair, list[_Loss], bool]]:
+    """What rules drop between two hosts, and whether that leaves them without a connection."""
+    if not facts.fleet.tunnel:
+        return
+    own = underlay_addresses(facts)[0]
+    ends = {name: _End(facts, name, own) for name in facts.fleet.names if name in own}
+    strict = {name for name, end in ends.items() if end.drops_any()}
+    if not strict:
+        return
+    calls, begins, cut_off = _calls(facts)
+    names = list(ends)
+    for a, b in ((a, b) for at, a in enumerate(names) for b in names[at + 1 :] if a in strict or b in strict):
+        both = ((a, b), (b, a))
+        ways = [way for way in both if way in calls]
+        if (a, b) in cut_off:
+            # To open the port of a host behind a router helps only if the router forwards it.
+            ways = [(x, y) for x, y in both if not ends[y].hidden_from(x)] or list(both)
+        first, later = {}, {}
+        for x, y in ways:
+            port = calls.get((x, y), 0)
+            first[x, y] = [*ends[x].sent(y, port), *ends[y].received(x)]
+            later[x, y] = [
+                *ends[x].sent(y, port, established=True),
+                *ends[y].received(x, established=True),
+                *ends[y].sent(x, calls.get((y, x), 0), established=True),
+                *ends[x].received(y, established=True),
+            ]
+        if (a, b) in cut_off or (ways and all(later.values())):
+            yield (a, b), [loss for way in ways for loss in (*first[way], *later[way])], True
+        elif len(ways) == 1 and not facts.survey and first[ways[0]]:
+            yield (a, b), first[ways[0]], True
+        elif not facts.survey:
+            # If both call, each firewall takes the other's call for a reply.
+            yield (a, b), [loss for way in ways if way in begins for loss in first[way]], False
+
+
+def _calls(facts: FleetFacts) -> tuple[dict[Pair, int], set[Pair], set[Pair]]:
+    """The port at which one host calls another; the calls that keep a connection open; and the pairs for
+    which the survey found no connection."""
+    planned = connections(facts) if facts.survey else None
+    entries = planned.entries if planned else {n: facts.hosts[n].tunnel.entries for n in facts.fleet.names}
+    names = {host.tunnel.key: name for name, host in facts.hosts.items() if host.tunnel.key}
+    calls = {(a, names.get(e.key, e.host)): e for a, its in entries.items() for e in its if e.endpoint}
+    return (
+        {way: number(entry.endpoint.rpartition(":")[2]) or 0 for way, entry in calls.items()},
+        {way for way, entry in calls.items() if entry.begins},
+        set(planned.cut_off if planned else ()),
+    )
+
+
+class _End:
+    """The rules of one host. Each verdict holds for all peers that the rules don't tell apart."""
+
+    def __init__(self, facts: FleetFacts, name: str, own: Mapping[str, Advertise]) -> None:
+        assert facts.fleet.tunnel
+        self._facts, self._name, self._own, self._port = facts, name, own, facts.fleet.tunnel.port
+        host = facts.hosts[name]
+        self._tables = facts.machines[name].firewall.tables if name in facts.machines else ()
+        self._edges = sorted({0, *(e for low, high in address_ranges(self._tables) for e in (low, high + 1))})
+        self._networks = [address.network for link in host.interfaces.all for address in link.addresses]
+        self._peers = {peer.key: peer for peer in host.tunnel.running.peers} if host.tunnel.running else {}
+        self._known: dict[tuple[int, int, bool, bool], list[tuple[Dropped, Packet]]] = {}
+
+    def drops_any(self) -> bool:
+        return any(
+            self._judge(IPv4Address(edge), self._port, outgoing, established)
+            for edge in self._edges
+            if edge < 2**32
+            for outgoing in (False, True)
+            for established in (False, True)
+        )
+
+    def hidden_from(self, peer: str) -> bool:
+        """Whether a router is between them, and the inventory names no port that it forwards."""
+        named = self._facts.fleet.host(self._name).endpoint
+        return not named and bool(self._router(self._name)) and not self._shares_network(peer)
+
+    def sent(self, peer: str, port: int, *, established: bool = False) -> list[_Loss]:
+        lost = self._judge(self._address_of(peer), port or self._port, True, established)
+        return [_Loss(self._name, peer, *one) for one in lost]
+
+    def received(self, peer: str, *, established: bool = False) -> list[_Loss]:
+        lost = self._judge(self._address_of(peer), self._port, False, established)
+        return [_Loss(self._name, peer, *one) for one in lost]
+
+    def _judge(
+        self, peer: IPv4Address, port: int, outgoing: bool, established: bool
+    ) -> list[tuple[Dropped, Packet]]:
+        key = (bisect_right(self._edges, int(peer)), port, outgoing, established)
+        if key not in self._known:
+            own = self._own[self._name]
+            ends = (IPv4Address(own.address), peer)[:: 1 if outgoing else -1]
+            # A router may change the port from which a peer's packets come.
+            source_port = self._port if outgoing else 0
+            packet = Packet("udp", ends[0], ends[1], port, own.interface, outgoing, established, source_port)
+            self._known[key] = [(drop, packet) for drop in drops(self._tables, packet) if drop.certain]
+        return self._known[key]
+
+    def _address_of(self, peer: str) -> IPv4Address:
+        """As this host sees it."""
+        if (running := self._peers.get(self._facts.hosts[peer].tunnel.key)) and running.at:
+            return IPv4Address(running.at)
+        router = "" if self._shares_network(peer) else self._router(peer)
+        return IPv4Address(router or self._own[peer].address)
+
+    def _shares_network(self, peer: str) -> bool:
+        address = self._own[peer].address
+        return address != self._own[self._name].address and any(
+            IPv4Address(address) in network for network in self._networks
+        )
+
+    def _router(self, name: str) -> str:
+        """The address at which ssh reaches a host, unless that is the host's own."""
+        host = self._facts.hosts[name]
+        address = ipv4(host.reached_at)
+        foreign = address and not IPv4Address(address).is_loopback and not host.interfaces.holding(address)
+        return address if foreign else ""
