@@ -22,7 +22,7 @@ from overweave.inventory.hosts_option import parse_host
 from overweave.inventory.yaml_text import lines_of
 from overweave.overlay.bench.untune import make_untuning, untune
 from overweave.overlay.restarts import told_of_deleted
-from overweave.remote.facts.parsing import ipv4
+from overweave.remote.facts.parsing import ip
 from overweave.remote.steps import LeaveNetwork, Plan, RestartEngine
 
 from . import fleet
@@ -249,9 +249,9 @@ def _fleet(c: FleetContext, inventory: str | None, network: str | None, names: S
 
 
 def _check_address(address: str, *, dead: bool) -> None:
-    if address and not ipv4(address):
+    if address and not ip(address):
         raise UsageError(
-            f"--address {address}: this is not an IPv4 address",
+            f"--address {address}: this is not an IP address",
             hint="give the address that the host's engine advertised: `fab doctor` names it",
         )
     if address and not dead:

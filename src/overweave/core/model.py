@@ -27,7 +27,7 @@ OWN_LOG = {"Type": "json-file", "Config": {"max-size": "10m", "max-file": "3"}}
 """``LogConfig`` of Overweave's containers. With the engine's default, such as fluentd, they would not start
 while that log service is down (moby#15757)."""
 VXLAN_OVERHEAD = 50
-"""Bytes that VXLAN adds to every packet: a container's MTU is the underlay's minus this."""
+"""Bytes that VXLAN adds to every packet over IPv4: a container's MTU is the underlay's minus this."""
 WIREGUARD_OVERHEAD = 80
 """Bytes that WireGuard adds to a packet at most: 60 over IPv4, 80 over IPv6."""
 ESP_EXPANSION, ESP_UNIT = 26, 4
@@ -65,7 +65,7 @@ class Access:
 
 @dataclass(frozen=True)
 class Host:
-    """``advertise`` is an interface or an IPv4 address of the host; None: the one that routes to the peers.
+    """``advertise`` is an interface or an IP address of the host; None: the one that routes to the peers.
 
     ``store``: the host has a server of the store; ``manager``: its engine is a manager of the swarm. Hosts in
     the same ``zone`` fail together; "" is a zone for this host alone. ``endpoint``: the HOST:PORT at which

@@ -38,7 +38,9 @@ IMAGE = r"^[a-z0-9][a-zA-Z0-9_./:@-]{0,254}$"
 CALENDAR = r"[A-Za-z0-9*][A-Za-z0-9*.,:/~_ +-]{1,79}"
 MINUTES, HOURS = (5, 6, 10, 12, 15, 20, 30), (1, 2, 3, 4, 6, 8, 12)
 FOLDER = r"^(/[A-Za-z0-9_-][A-Za-z0-9._-]*)+$"
-ADVERTISE = r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,14}$|^\d{1,3}(\.\d{1,3}){3}$"
+ADVERTISE = (
+    r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,14}$|^\d{1,3}(\.\d{1,3}){3}$|^[0-9A-Fa-f]{0,4}(:[0-9A-Fa-f]{0,4}){2,7}$"
+)
 
 
 def parse_kind(value: object) -> object:
@@ -243,7 +245,7 @@ ALLOWED = {
     NAME: "a name of up to 63 letters, digits, '.', '_' and '-' that begins with a letter or a digit",
     IMAGE: "an image's name and tag, as in busybox:1.36",
     FOLDER: "a path such as /var/backups/overweave, without a / at its end",
-    ADVERTISE: "an interface such as eth1, or an IPv4 address",
+    ADVERTISE: "an interface such as eth1, or an IP address",
     INTERFACE: "an interface such as eth1",
 }
 """What the patterns accept, in words."""

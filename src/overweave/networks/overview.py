@@ -109,6 +109,6 @@ def _hosts_by_address(answers: dict[str, HostNetworks]) -> dict[str, str]:
     hosts_by_address: dict[str, set[str]] = {}
     for host, host_networks in answers.items():
         for link in host_networks.own.links if host_networks.own else ():
-            for address in link.addresses:
+            for address in (*link.addresses, *link.addresses6):
                 hosts_by_address.setdefault(address.partition("/")[0], set()).add(host)
     return {address: next(iter(hosts)) for address, hosts in hosts_by_address.items() if len(hosts) == 1}

@@ -3,22 +3,26 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
-from ipaddress import IPv4Address, IPv4Interface
+from ipaddress import IPv4Interface, IPv6Interface, ip_address
 from types import MappingProxyType
 
 from overweave.core.errors import Refused
+from overweave.core.ip import is_ipv6
 from overweave.core.model import VXLAN_PORT, Host, Tunnel
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.interfaces import Interfaces
+from overweave.remote.facts.parsing import ip
 from overweave.remote.facts.tunnel import INTERFACE
 
 from .tunnel.interface import kept_address, tunnel_interfaces, tunnel_mtu
 
 ENGINE_PORT = 2376
 """Nothing listens on it. It is only a part of an engine's name in the store, ``address:port``."""
+IPV4, IPV6 = "127.0.0.1", "::1"
+"""A family, as an address of it."""
 
 
 @dataclass(frozen=True)
@@ -58,9 +62,12 @@ def choose_addresses(
     5. the only address in a subnet that all hosts share
 
     The NAT address that Vagrant gives to every machine (10.0.2.15) is never taken, because all hosts have it.
+    From 3 on, only addresses of one family count: that of the swarm's nodes, else `_family_of_new`.
     """
-    nodes = {name: node for name, node in nodes.items() if node and not IPv4Address(node).is_loopback}
-    owners = Counter(str(a.ip) for _, interfaces, _ in hosts.values() for a in _own_addresses(interfaces))
+    nodes = {name: node for name, node in nodes.items() if node and not ip_address(node).is_loopback}
+    family = family_of_swarm(nodes.values()) if nodes else _family_of_new(hosts.values())
+    peers = [node for node in nodes.values() if is_ipv6(node) == is_ipv6(family)]
+    owners = Counter(str(a.ip) for _, its, _ in hosts.values() for a in _own_addresses(its, family))
     chosen: dict[str, Advertise] = {}
     refused: list[Refused] = []
     choice: Advertise | Refused
@@ -68,16 +75,16 @@ def choose_addresses(
         if own := interfaces.holding(nodes.get(name, "")):
             choice = Advertise(own.name, nodes[name], own.mtu, nodes[name])
         elif host.advertise is not None:
-            choice = _as_in_inventory(name, host.advertise, interfaces)
-        elif nodes and name not in nodes and (near := _beside_nodes(interfaces, nodes, owners, reached_at)):
+            choice = _as_in_inventory(name, host.advertise, interfaces, family, peers)
+        elif nodes and name not in nodes and (near := _beside_nodes(interfaces, peers, owners, reached_at)):
             choice = near
         elif owners[reached_at] == 1 and (interface := interfaces.holding(reached_at)):
             choice = Advertise(interface.name, reached_at, interface.mtu, reached_at)
         else:
-            choice = _in_subnet_of_all(name, interfaces, owners, hosts)
+            choice = _in_subnet_of_all(name, interfaces, owners, hosts, family)
             # The others reach this node at its router, so it may share no subnet with them.
             if isinstance(choice, Refused) and name in nodes:
-                choice = _way_out(interfaces) or choice
+                choice = _way_out(interfaces, family) or choice
         if isinstance(choice, Refused):
             refused.append(choice)
         else:
@@ -95,8 +102,23 @@ def choose_addresses(
     return chosen, refused
 
 
+def family_of_swarm(nodes: Collection[str]) -> str:
+    """`IPV6` if most of the nodes' addresses are, else `IPV4`."""
+    return IPV6 if 2 * sum(map(is_ipv6, nodes)) > len(nodes) else IPV4
+
+
+def _family_of_new(hosts: Iterable[tuple[Host, Interfaces, str]]) -> str:
+    """`IPV6` if the inventory names an IPv6 address to advertise, or if the hosts have no other."""
+    families = set()
+    for host, interfaces, _ in hosts:
+        if is_ipv6(host.advertise or ""):
+            return IPV6
+        families |= {family for family in (IPV4, IPV6) if _own_addresses(interfaces, family)}
+    return IPV6 if families == {IPV6} else IPV4
+
+
 def _beside_nodes(
-    interfaces: Interfaces, nodes: Mapping[str, str], owners: Counter[str], reached_at: str
+    interfaces: Interfaces, nodes: list[str], owners: Counter[str], reached_at: str
 ) -> Advertise | None:
     """The address that a host has in one subnet with all nodes of a swarm. If there are several, the one that
     ssh connects to. None if that does not decide it."""
@@ -104,9 +126,8 @@ def _beside_nodes(
         str(address.ip): interface
         for interface in interfaces.all
         if not interface.is_dockers
-        for address in interface.addresses
-        if owners[str(address.ip)] == 1
-        and all(IPv4Address(node) in address.network for node in nodes.values())
+        for address in interface.of_family(nodes[0])
+        if owners[str(address.ip)] == 1 and all(ip_address(node) in address.network for node in nodes)
     }
     if reached_at in fitting:
         fitting = {reached_at: fitting[reached_at]}
@@ -116,27 +137,42 @@ def _beside_nodes(
     return Advertise(interface.name, address, interface.mtu, address)
 
 
-def _own_addresses(interfaces: Interfaces) -> list[IPv4Interface]:
-    return [a for interface in interfaces.all if not interface.is_dockers for a in interface.addresses]
+def _own_addresses(interfaces: Interfaces, family: str) -> list[IPv4Interface | IPv6Interface]:
+    return [a for i in interfaces.all if not i.is_dockers for a in i.of_family(family)]
 
 
-def _as_in_inventory(name: str, advertise: str, interfaces: Interfaces) -> Advertise | Refused:
-    if advertise[0].isdigit() and advertise.count(".") == 3:
+def _as_in_inventory(
+    name: str, advertise: str, interfaces: Interfaces, family: str, nodes: list[str]
+) -> Advertise | Refused:
+    if is_ipv6(advertise) or (advertise[0].isdigit() and advertise.count(".") == 3):
+        advertise = ip(advertise) or advertise
         if interface := interfaces.holding(advertise):
             return Advertise(interface.name, advertise, interface.mtu, advertise)
-        own = ", ".join(f"{a.ip} ({i.name})" for i in interfaces.all for a in i.addresses)
+        own = ", ".join(f"{a.ip} ({i.name})" for i in interfaces.all for a in i.of_family(advertise))
         return Refused(
-            f"advertise address {advertise} is not one of this host's", host=name, hint=f"its own are: {own}"
+            f"advertise address {advertise} is not one of this host's",
+            host=name,
+            hint=f"its own are: {own or 'none'}",
         )
     interface = interfaces.named(advertise)
     if interface is None:
         names = ", ".join(i.name for i in interfaces.all if not i.is_dockers and i.name != "lo")
         return Refused(f"there is no interface {advertise}", host=name, hint=f"it has: {names}")
-    if not interface.addresses:
+    candidates = list(interface.of_family(family))
+    if not candidates:
         return Refused(
-            f"interface {advertise} has no IPv4 address", host=name, hint=f"see `ip address show {advertise}`"
+            f"interface {advertise} has no {_name(family)} address",
+            host=name,
+            hint=f"see `ip address show {advertise}`",
         )
-    return Advertise(advertise, str(interface.addresses[0].ip), interface.mtu, advertise)
+    if family == IPV6:
+        # An interface often has addresses of several prefixes.
+        candidates.sort(key=lambda a: not any(ip_address(node) in a.network for node in nodes))
+    return Advertise(advertise, str(candidates[0].ip), interface.mtu, advertise)
+
+
+def _name(family: str) -> str:
+    return "IPv6" if is_ipv6(family) else "IPv4"
 
 
 def _in_subnet_of_all(
@@ -144,15 +180,22 @@ def _in_subnet_of_all(
     interfaces: Interfaces,
     owners: Counter[str],
     hosts: Mapping[str, tuple[Host, Interfaces, str]],
+    family: str,
 ) -> Advertise | Refused:
+    if family == IPV6 and not _own_addresses(interfaces, family):
+        return Refused(
+            "it has no IPv6 address, and the other hosts reach each other by IPv6",
+            host=name,
+            hint="give it one that they reach: all nodes of a swarm need addresses of one family",
+        )
     others = [other for key, (_, other, _) in hosts.items() if key != name]
     fitting = [
         (interface, address)
         for interface in interfaces.all
         if not interface.is_dockers
-        for address in interface.addresses
+        for address in interface.of_family(family)
         if owners[str(address.ip)] == 1
-        and all(any(a.ip in address.network for a in _own_addresses(other)) for other in others)
+        and all(any(a.ip in address.network for a in _own_addresses(other, family)) for other in others)
     ]
     if len(fitting) == 1:
         interface, address = fitting[0]
@@ -199,6 +242,8 @@ def underlay_addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], list[Re
     """The address of every host outside of any tunnel, and a refusal for each host without one."""
     fleet = facts.fleet
     hosts = {host.name: facts.hosts[host.name] for host in fleet.hosts}
+    if refusal := _needs_ipv4(facts):
+        return {}, [refusal]
     if fleet.tunnel:
         outside = {name: _without_tunnel(host.interfaces) for name, host in hosts.items()}
         given = {host.name: (host, outside[host.name], hosts[host.name].reached_at) for host in fleet.hosts}
@@ -220,17 +265,38 @@ def underlay_addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], list[Re
     )
 
 
+def _needs_ipv4(facts: FleetFacts) -> Refused | None:
+    """A refusal if hosts advertise IPv6 addresses, or would, where only IPv4 works."""
+    fleet = facts.fleet
+    if fleet.in_swarm and not fleet.tunnel:
+        return None
+    hosts = [(host, facts.hosts[host.name].interfaces, "") for host in fleet.hosts]
+    if fleet.in_swarm and any(is_ipv6(facts.hosts[name].advertised) for name in fleet.names):
+        return Refused(
+            "the swarm knows its nodes by IPv6, and the encrypted tunnel carries only IPv4",
+            hint="leave the tunnel out; the engines encrypt the overlay themselves with "
+            "`network: {options: {encrypted: ''}}` in the inventory",
+        )
+    if _family_of_new(hosts) == IPV4:
+        return None
+    what = "the encrypted tunnel" if fleet.tunnel else "an overlay with a cluster store"
+    return Refused(
+        f"hosts would advertise IPv6 addresses, and {what} needs IPv4",
+        hint="name IPv4 addresses with `advertise:` in the inventory, or use a swarm without a tunnel",
+    )
+
+
 def _without_tunnel(interfaces: Interfaces) -> Interfaces:
     return replace(interfaces, all=tuple(i for i in interfaces.all if i.name != INTERFACE))
 
 
-def _way_out(interfaces: Interfaces) -> Advertise | None:
+def _way_out(interfaces: Interfaces, family: str = IPV4) -> Advertise | None:
     """The address of the interface with the default route."""
     default = next((route for route in interfaces.routes if not route.destination.prefixlen), None)
     interface = interfaces.named(default.interface) if default else None
-    if interface is None or not interface.addresses:
+    if interface is None or not interface.of_family(family):
         return None
-    address = str(interface.addresses[0].ip)
+    address = str(interface.of_family(family)[0].ip)
     return Advertise(interface.name, address, interface.mtu, address)
 
 

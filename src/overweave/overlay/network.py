@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
+from overweave.core.ip import IPV6_HEADER_EXTRA, is_ipv6
 from overweave.core.model import (
     ENCRYPTED,
     ESP_EXPANSION,
@@ -33,7 +34,7 @@ LEFT_OVER = "a proof that was broken off left it"
 def network_spec(facts: FleetFacts) -> dict[str, object]:
     """The body of ``POST /networks/create``.
 
-    The MTU option is the underlay's. It is left out at 1500, the engines' default.
+    The MTU option is that of `mtu_option`. It is left out at 1500, the engines' default.
     """
     fleet = facts.fleet
     options = overlay_options(facts, fleet.network.mtu, fleet.network.options)
@@ -74,9 +75,22 @@ def _spec_of_pool(pool: Pool) -> dict[str, Any]:
 def overlay_options(facts: FleetFacts, mtu: int | None, options: Mapping[str, str]) -> dict[str, str]:
     """The options of an overlay, with the underlay's ``mtu`` among them. None stands for the smallest MTU of
     the hosts."""
+    size = mtu_option(facts, mtu)
+    return {MTU_OPTION: str(size), **options} if size != 1500 else dict(options)
+
+
+def mtu_option(facts: FleetFacts, mtu: int | None) -> int:
+    """The MTU option of an overlay whose packets fit into the underlay's ``mtu``, or into the smallest MTU of
+    the hosts."""
     advertise, _ = addresses(facts)
     size = carried(facts.fleet, mtu) if mtu else min((a.mtu for a in advertise.values()), default=1500)
-    return {MTU_OPTION: str(size), **options} if size != 1500 else dict(options)
+    return size - unreserved(a.address for a in advertise.values())
+
+
+def unreserved(vteps: Iterable[str]) -> int:
+    """Bytes of VXLAN's overhead that engines leave no room for: they take 50 off the MTU option, also where
+    the hosts' addresses are IPv6."""
+    return IPV6_HEADER_EXTRA if any(map(is_ipv6, vteps)) else 0
 
 
 def carried(fleet: Fleet, mtu: int) -> int:
@@ -101,9 +115,10 @@ def container_mtu(network: NetworkFact) -> int:
     return (size - ESP_EXPANSION) // ESP_UNIT * ESP_UNIT
 
 
-def underlay_mtu(network: NetworkFact) -> int:
-    """Bytes that the hosts have to carry for a network, whatever they can carry now."""
-    return int(network.options.get(MTU_OPTION, 1500))
+def underlay_mtu(network: NetworkFact, vteps: Iterable[str] = ()) -> int:
+    """Bytes that the hosts at ``vteps`` have to carry for a network, whatever they can carry now. Without
+    ``vteps``: over IPv4, which is the network's MTU option."""
+    return int(network.options.get(MTU_OPTION, 1500)) + unreserved(vteps)
 
 
 def network_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:

@@ -155,7 +155,7 @@ def test_relative_paths_start_at_the_folder_of_the_file(tmp_path):
         ),
         (
             "hosts: {a: {advertise: 'eth 1'}}",
-            "hosts.a.advertise: 'eth 1' is not an interface such as eth1, or an IPv4 address",
+            "hosts.a.advertise: 'eth 1' is not an interface such as eth1, or an IP address",
         ),
         ("hosts: {a: {store: 2}}", "hosts.a.store: input should be a valid boolean, not 2"),
         ("{hosts: {a: }, groups: {g: [a, b]}}", "groups.g: 'b' is no host\n  -> hosts: a"),

@@ -14,7 +14,9 @@
 #   came PROTOCOL PORT NUMBER    seen NUMBER COUNT LARGEST    bye
 my ($program, $role, $token, $me, $address, $vni, $mtu, $vxlan, $seconds) = @ARGV;
 alarm $seconds;
-my $full = $role eq 'vxlan' ? $mtu - 50 : $mtu;    # bytes of the largest packet that has to pass
+my $over6 = is_ipv6($address);                     # all peers are of the same family
+my $icmp6 = $over6 && $role eq 'host';             # inside of VXLAN it is IPv4, as for containers
+my $full = $role eq 'vxlan' ? $mtu - ($over6 ? 70 : 50) : $mtu;    # bytes of the largest packet that has to pass
 my (%peer, %forwarded, @hold, @probe, %came, %seen, %echo, $icmp, $roomy, $inner, $started);
 my @ladder = grep { $_ <= $full } ($full, 8951, 8901, 8500, 4352, 2304, 1550, 1500, 1492, 1484, 1480,
     1476, 1472, 1468, 1464, 1460, 1454, 1450, 1446, 1442, 1438, 1434, 1430, 1426, 1422, 1420, 1418, 1414,
@@ -23,6 +25,18 @@ my @ladder = grep { $_ <= $full } ($full, 8951, 8901, 8500, 4352, 2304, 1550, 15
 my ($small, $more, $again) = (10, 20, 0.3);        # echoes at first, echoes more on loss, seconds until then
 
 sub report { syswrite STDOUT, join(' ', $token, @_) . "\n" }
+
+sub is_ipv6 { $_[0] =~ /:/ ? 1 : 0 }
+sub family { is_ipv6($_[0]) ? Socket::AF_INET6() : AF_INET }
+
+sub sockaddr {
+    my ($port, $at) = @_;
+    return pack_sockaddr_in($port, inet_aton($at)) unless is_ipv6($at);
+    return Socket::pack_sockaddr_in6($port, Socket::inet_pton(family($at), $at));
+}
+
+# A raw socket of IPv4 delivers the IP header, too. One of IPv6 does not.
+sub header_length { my ($packet, $ipv6) = @_; $ipv6 ? 0 : 4 * (ord($packet) & 15) }
 
 # --- ports that peers are to reach here
 
@@ -36,7 +50,7 @@ sub owner {                                        # process and pid that hold a
         next unless ($kind // '') eq $protocol and ($local // '') =~ /^(.*):$port$/;
         my $on = $1;
         $on =~ s/^\[?(?:::ffff:)?|%.*|\]?$//g;
-        next unless $on eq $at or $on =~ /^(?:\*|0\.0\.0\.0|::|)$/;
+        next unless $on eq $at or $on =~ /^(?:\*|::|)$/ or $on eq '0.0.0.0' && !is_ipv6($at);
         my ($process, $pid) = /users:\(\("([^"]*)",pid=(\d+)/ or return ('-', 0);
         $process =~ tr/A-Za-z0-9._-/?/c;
         return ($process || '-', $pid);
@@ -47,9 +61,9 @@ sub owner {                                        # process and pid that hold a
 sub hold {
     my ($how, $protocol, $port, $at) = @_;
     my $tcp = $protocol eq 'tcp';
-    socket my $s, AF_INET, $tcp ? SOCK_STREAM : SOCK_DGRAM, 0;
+    socket my $s, family($at), $tcp ? SOCK_STREAM : SOCK_DGRAM, 0;
     setsockopt $s, SOL_SOCKET, SO_REUSEADDR, 1 if $tcp;
-    unless (bind($s, pack_sockaddr_in($port, inet_aton($at))) and (!$tcp or listen $s, SOMAXCONN)) {
+    unless (bind($s, sockaddr($port, $at)) and (!$tcp or listen $s, SOMAXCONN)) {
         my $errno = $! + 0;
         report('host', 'taken', $protocol, $port, $at, name($errno), owner($protocol, $port, $at));
         report('host', 'held', $protocol, $port, $at) if $how eq 'hear' and overhear($port);
@@ -69,11 +83,11 @@ sub hold {
 
 sub overhear {                                     # a raw socket gets a copy of what another one receives
     my $port = shift;
-    socket my $s, AF_INET, SOCK_RAW, 17 or return 0;
+    socket my $s, family($address), SOCK_RAW, 17 or return 0;
     nonblocking($s);
     $read{ fileno $s } = sub {
         while (defined recv $s, my $packet, 2048, 0) {
-            my $header = 4 * (ord($packet) & 15);
+            my $header = header_length($packet, $over6);
             my ($to, $data) = unpack "x$header x2 n x4 a*", $packet;
             $came{"udp $port $1"} = 1 if $to == $port and $data =~ /^$token (\d+) $me$/;
         }
@@ -107,13 +121,13 @@ sub finish {
 sub probe {
     my $p = shift;
     my $tcp = $p->{protocol} eq 'tcp';
-    socket my $s, AF_INET, $tcp ? SOCK_STREAM : SOCK_DGRAM, 0;
+    socket my $s, family($address), $tcp ? SOCK_STREAM : SOCK_DGRAM, 0;
     nonblocking($s);
     $p->{socket} = $s;
     # The engines' gossip comes from the address they advertise; their connections go as the route says.
-    bind $s, pack_sockaddr_in(0, inet_aton($address)) unless $tcp;
+    bind $s, sockaddr(0, $address) unless $tcp;
     my $port = $forwarded{ $p->{to} } // $p->{port};
-    unless (connect($s, pack_sockaddr_in($port, inet_aton($peer{ $p->{to} }))) or $!{EINPROGRESS}) {
+    unless (connect($s, sockaddr($port, $peer{ $p->{to} })) or $!{EINPROGRESS}) {
         return finish($p, name($! + 0));
     }
     my $said = "$token $me";
@@ -147,9 +161,11 @@ sub probe {
 # --- echo requests: round trip, loss, and the largest packet that passes uncut
 
 sub open_icmp {
-    socket $icmp, AF_INET, SOCK_RAW, 1 or return 0;
-    bind $icmp, pack_sockaddr_in(0, inet_aton($address)) or return 0 if $role eq 'host';
-    setsockopt $icmp, 0, 10, 3;                    # IP_MTU_DISCOVER, IP_PMTUDISC_PROBE: never cut up
+    socket $icmp, $icmp6 ? family($address) : AF_INET, SOCK_RAW, $icmp6 ? 58 : 1 or return 0;
+    bind $icmp, sockaddr(0, $address) or return 0 if $role eq 'host';
+    # Never fragment: IP_MTU_DISCOVER or IPV6_MTU_DISCOVER with PMTUDISC_PROBE, and IPV6_DONTFRAG.
+    if ($icmp6) { setsockopt $icmp, 41, 23, 3; setsockopt $icmp, 41, 62, 1 }
+    else        { setsockopt $icmp, 0, 10, 3 }
     $roomy = make_room($icmp);
     nonblocking($icmp);
     watch_echoes();
@@ -170,15 +186,15 @@ sub watch_echoes {
 
 sub read_echoes {
     while (defined recv $icmp, my $packet, 65536, 0) {
-        my $header = 4 * (ord($packet) & 15);
+        my ($header, $size) = (header_length($packet, $icmp6), length($packet) + ($icmp6 ? 40 : 0));
         my ($type, undef, $token_, $from, $to, $number) = unpack "x$header C C x6 H16 n n n", $packet;
         next unless defined $number and $token_ eq $token;
-        if ($type == 8 and $to == $me) {
+        if ($type == ($icmp6 ? 128 : 8) and $to == $me) {
             my $its = $seen{$from} //= { small => {}, largest => 0 };
             $its->{small}{$number} = 1 if $number < 100;
-            $its->{largest} = length $packet if length $packet > $its->{largest};
+            $its->{largest} = $size if $size > $its->{largest};
         }
-        elsif ($type == 0 and $from == $me and my $its = $echo{$to}) {
+        elsif ($type == ($icmp6 ? 129 : 0) and $from == $me and my $its = $echo{$to}) {
             my $at = delete $its->{at}{$number} // next;
             $number < 100 ? push @{ $its->{trips} }, now() - $at : $number < 200 ? $its->{full} = 1 : 0;
         }
@@ -188,10 +204,11 @@ sub read_echoes {
 sub ping {
     my ($to, $number, $size) = @_;
     my $its  = $echo{$to};
-    my $packet = echo_request(pack('n H16 n n n', $number, $token, $me, $to, $number), $size);
+    my $packet = echo_request(pack('n H16 n n n', $number, $token, $me, $to, $number), $size - ($icmp6 ? 20 : 0));
+    substr($packet, 0, 1) = chr 128 if $icmp6;     # the kernel writes the checksum of ICMPv6
     $its->{sent}++ if $number < 100;
     $its->{at}{$number} = now();
-    my $where = pack_sockaddr_in(0, inet_aton($role eq 'host' ? $peer{$to} : inside($to)));
+    my $where = sockaddr(0, $role eq 'host' ? $peer{$to} : inside($to));
     defined send $icmp, $packet, 0, $where or $number >= 100 or $its->{error} = name($! + 0);
     read_echoes();                                 # or a round trip would include the requests to all other peers
 }
@@ -262,7 +279,8 @@ sub open_vxlan {
         return 'namespace: none within 3 s' if now() > $until;
         select undef, undef, undef, 0.002;
     }
-    my $why = ran("ip link add ovw0 netns $pid type vxlan id $vni dstport $vxlan nolearning");
+    my $ip  = $over6 ? 'ip -6' : 'ip';             # a device has FDB entries of one family only
+    my $why = ran("$ip link add ovw0 netns $pid type vxlan id $vni dstport $vxlan nolearning");
     return "device: $why" if $why;
     select((select($inner), $| = 1)[0]);
     print $inner map({"peer $_ $peer{$_}\n"} keys %peer), "prepare\n";

@@ -19,7 +19,10 @@ unless (socket $s, $AF_PACKET, SOCK_DGRAM, unpack 'S', pack 'n', $ETH_P_ALL) {
 }
 # The kernel drops what is neither ICMP nor VXLAN, or a busy host would send all of its traffic through here.
 my @filter = (
-    [ 0x30, 0, 0, 0 ], [ 0x54, 0, 0, 0xf0 ], [ 0x15, 0, 7, 0x40 ],    # IPv4, or drop
+    [ 0x30, 0, 0, 0 ], [ 0x54, 0, 0, 0xf0 ], [ 0x15, 0, 4, 0x60 ],    # IPv6:
+    [ 0x30, 0, 0, 6 ], [ 0x15, 0, 10, 17 ],                           # UDP, or drop
+    [ 0x28, 0, 0, 42 ], [ 0x15, 7, 8, $port ],                        # its port: take, or drop
+    [ 0x15, 0, 7, 0x40 ],                                             # IPv4, or drop
     [ 0x30, 0, 0, 9 ], [ 0x15, 4, 0, 1 ], [ 0x15, 0, 4, 17 ],         # ICMP: take; UDP, or drop
     [ 0xb1, 0, 0, 0 ], [ 0x48, 0, 0, 2 ], [ 0x15, 0, 1, $port ],      # X = length of the header; its port
     [ 0x06, 0, 0, 0x40000 ], [ 0x06, 0, 0, 0 ],
@@ -45,14 +48,17 @@ sub take {
     my ($link, $kind, $packet) = @_;
     my @outer = ('-', '-', 0, 0);
     my @found = echo($packet);
-    if (!@found and length $packet > 50 and ord(substr $packet, 9) == 17) {
-        my $header = 4 * (ord($packet) & 15);
+    my $ipv6  = ord($packet) >> 4 == 6;
+    if (!@found and length $packet > 60 and ord(substr $packet, $ipv6 ? 6 : 9) == 17) {
+        my $header = $ipv6 ? 40 : 4 * (ord($packet) & 15);
         my ($to_port, $flags, $vni) = unpack "x$header x2 n x4 C x3 N", $packet;
         return unless $to_port == $port and $flags & 8;
         # The frame inside: 8 bytes of UDP, 8 of VXLAN and 14 of Ethernet before its IP header.
         return unless length $packet > $header + 30 and unpack("x$header x28 n", $packet) == 0x800;
         @found = echo(substr $packet, $header + 30);
-        @outer = ((map { inet_ntoa(substr $packet, $_, 4) } 12, 16), ord(substr $packet, 8), $vni >> 8);
+        my @ends = $ipv6 ? map { Socket::inet_ntop(Socket::AF_INET6(), substr $packet, $_, 16) } 8, 24
+            : map { inet_ntoa(substr $packet, $_, 4) } 12, 16;
+        @outer = (@ends, ord(substr $packet, $ipv6 ? 7 : 8), $vni >> 8);
     }
     return unless @found and $lines++ < 500;
     ioctl $s, $SIOCGSTAMP, $stamp;

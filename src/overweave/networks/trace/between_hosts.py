@@ -6,8 +6,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Interface
 
-from overweave.core.model import VXLAN_OVERHEAD
+from overweave.core.ip import is_ipv6, vxlan_overhead
 from overweave.core.printable import one_line
+from overweave.remote.facts.namespaces import Link
 from overweave.remote.firewall.judge import drops
 from overweave.remote.firewall.remedy import remedy, ruler
 from overweave.remote.firewall.rules import Packet
@@ -120,7 +121,7 @@ def leaving(side: Side, far: Side, vtep: str) -> Hop:
         *dropped(side, way.source, vtep, side.port, link.name, outgoing=True),
     ]
     shows = [f"from {way.source}", by, f"MTU {link.mtu}"]
-    return link_hop(Kind.UNDERLAY, space, link, what, shows, problems, VXLAN_OVERHEAD)
+    return link_hop(Kind.UNDERLAY, space, link, what, shows, problems, vxlan_overhead(vtep))
 
 
 def arriving(at: Switch, sender: str, vtep: str) -> Hop:
@@ -129,15 +130,20 @@ def arriving(at: Switch, sender: str, vtep: str) -> Hop:
     space = own_space(side)
     what = f"the card of {side.host}: its kernel takes UDP {side.port} for the vxlan device"
     links = side.own.links if side.own else ()
-    link = next((x for x in links if vtep in plain(x.addresses)), None)
+    link = next((x for x in links if vtep in plain(_of_family(x, vtep))), None)
     if link is None:
         seen = f"{side.host} does not have the address {vtep} that its engine advertises"
         fix = "deploy with the right `advertise` for it in the inventory"
         return Hop(Kind.UNDERLAY, space, "(none)", what, (), (Problem(seen, fix),))
     problems = [*down(link, space), *no_socket(at)]
     problems += dropped(side, sender, vtep, side.port, link.name, outgoing=False) if sender else ()
-    shows = [*link.addresses[:2], f"UDP {side.port} {'open' if side.port in side.listens else 'closed'}"]
-    return link_hop(Kind.UNDERLAY, space, link, what, [*shows, f"MTU {link.mtu}"], problems, VXLAN_OVERHEAD)
+    shows = [
+        *_of_family(link, vtep)[:2],
+        f"UDP {side.port} {'open' if side.port in side.listens else 'closed'}",
+    ]
+    return link_hop(
+        Kind.UNDERLAY, space, link, what, [*shows, f"MTU {link.mtu}"], problems, vxlan_overhead(vtep)
+    )
 
 
 def no_socket(at: Switch) -> Iterator[Problem]:
@@ -157,7 +163,9 @@ def dropped(
         return
     own_address, other = (source, target) if outgoing else (target, source)
     links = side.own.links if side.own else ()
-    own = next((a for x in links for a in x.addresses if a.partition("/")[0] == own_address), own_address)
+    own = next(
+        (a for x in links for a in _of_family(x, source) if plain((a,)) == (own_address,)), own_address
+    )
     for drop in drops(side.firewall.tables, packet):
         if drop.certain:
             rule = f"the policy of {one_line(drop.chain.name, 60)}"
@@ -168,6 +176,10 @@ def dropped(
                 f"{rule} ({ruler(drop)}) drops UDP {number} {'to' if outgoing else 'from'} {other}",
                 f"`{fix}` on {side.host}",
             )
+
+
+def _of_family(link: Link, address: str) -> tuple[str, ...]:
+    return link.addresses6 if is_ipv6(address) else link.addresses
 
 
 def _device(at: Switch) -> str:

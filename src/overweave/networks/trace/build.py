@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
+from overweave.core.model import VXLAN_OVERHEAD
+
 from . import between_hosts, through_tunnel
 from . import on_host as local
 from .capture import Capture, Place, Sight
@@ -86,7 +88,9 @@ def narrow(hops: Iterable[Hop]) -> Iterable[Hop]:
             seen = f"MTU {hop.mtu}: {begin} sends up to {carried} bytes{overhead}; large packets die here"
             fix = enter(hop.space, f"ip link set {hop.name} mtu {need}")
             if hop.kind is Kind.UNDERLAY:
-                fix += f", or recreate the network with the MTU option {hop.mtu}"
+                # Engines take 50 bytes off the option, whatever VXLAN needs.
+                option = hop.mtu - max(0, hop.overhead - VXLAN_OVERHEAD)
+                fix += f", or recreate the network with the MTU option {option}"
             yield hop.with_problem(Problem(seen, fix))
         else:
             yield hop

@@ -106,10 +106,11 @@ class Report:
 
 
 _ADDRESS = r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}"
+_OUTER = r"[0-9a-f.:]{2,45}"
 _SAW = re.compile(
     r"saw (?P<index>[0-9]{1,9}) (?P<way>in|out) (?P<what>request|reply) (?P<seconds>[0-9]{1,12}\.[0-9]{6}) "
     rf"(?P<length>[0-9]{{1,5}}) (?P<ttl>[0-9]{{1,3}}) (?P<source>{_ADDRESS}) (?P<target>{_ADDRESS}) "
-    rf"(?P<outer_from>-|{_ADDRESS}) (?P<outer_to>-|{_ADDRESS}) [0-9]{{1,3}} (?P<vni>[0-9]{{1,8}})"
+    rf"(?P<outer_from>-|{_OUTER}) (?P<outer_to>-|{_OUTER}) [0-9]{{1,3}} (?P<vni>[0-9]{{1,8}})"
 )
 
 

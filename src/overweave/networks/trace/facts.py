@@ -17,7 +17,7 @@ from overweave.remote.facts.docker_unit import query_engine_process
 from overweave.remote.facts.engine import parse_daemon_json
 from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.namespaces import HOST, Namespace
-from overweave.remote.facts.parsing import ipv4, reading_answer
+from overweave.remote.facts.parsing import ip, ipv4, reading_answer
 from overweave.remote.facts.question import Question, ask_all
 from overweave.remote.facts.swarm import certificate
 from overweave.remote.facts.tunnel import TunnelFacts
@@ -53,9 +53,9 @@ class Side:
 
     @property
     def addresses(self) -> frozenset[str]:
-        """All IPv4 addresses of the host itself."""
+        """All addresses of the host itself."""
         links = self.own.links if self.own else ()
-        return frozenset(a.partition("/")[0] for link in links for a in link.addresses)
+        return frozenset(a.partition("/")[0] for link in links for a in (*link.addresses, *link.addresses6))
 
     @property
     def port(self) -> int:
@@ -98,7 +98,7 @@ def look_at_ends(reader: Reader, ends: Sequence[ContainerFact], network_id: str)
         own=own,
         overlay=namespaces.newest(spaces, network_id) if overlay else None,
         sandboxes={id: spaces[path] for id, path in paths.items() if path in spaces},
-        vtep=vtep or ipv4(reader.reached_at),
+        vtep=vtep or ip(reader.reached_at),
     )
 
 
@@ -113,9 +113,9 @@ def parse_advertised(value: str, own: Namespace | None) -> str:
 
 
 def look_under(reader: Reader, side: Side, others: Sequence[str]) -> Side:
-    """Add what is under the overlay: routes to ``others`` (IPv4 addresses of peers), open UDP ports, the
+    """Add what is under the overlay: routes to ``others`` (addresses of peers), open UDP ports, the
     firewall and the tunnel. One round trip, and one more with a tunnel. Raises `ConnectionProblem`."""
-    addresses = [address for other in dict.fromkeys(others) if (address := ipv4(other))]
+    addresses = [address for other in dict.fromkeys(others) if (address := ip(other))]
     routes, rules = _routes(addresses), Question(firewall.QUERIES, firewall.parse_firewall)
     sockets = Question((_SOCKETS,), lambda results: ports(results[0].stdout))
     answers = ask_all(reader, routes, sockets, rules, tunnel.QUESTION)

@@ -21,6 +21,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network
 
 from overweave.core.findings import error, note
+from overweave.core.ip import is_ipv6
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.namespaces import FOLDER, Link, Namespace, newest
 from overweave.remote.facts.store.records import Network
@@ -52,7 +53,10 @@ def rows(live: Live, places: Places) -> list[Fault]:
                 if device.up and not space.forwarding:
                     # The kernel always has some rows there, so the rows could not be read.
                     continue
-                look = _NamespaceRows(host, network.name, space, device, by_subnet[subnet])
+                # The kernel takes no FDB entry of the other family. Such a host has a finding of its own.
+                own = live.vteps.get(host, "")
+                peers = tuple(p for p in by_subnet[subnet] if not own or is_ipv6(p.vtep) == is_ipv6(own))
+                look = _NamespaceRows(host, network.name, space, device, peers)
                 faults += look.faults(known, places.others)
                 if device.up:
                     faults += look.without_neighbour_row(without=missing.get(host, ()))

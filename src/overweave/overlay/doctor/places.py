@@ -108,7 +108,7 @@ def _maybe_alive(live: Live, records: Records) -> frozenset[str]:
         for host, live_host in live.hosts.items()
         if host not in live.vteps
         for link in (live_host.host.links if live_host.host else ())
-        for address in link.addresses
+        for address in (*link.addresses, *link.addresses6)
     }
     chosen = {address for host, address in live.chosen.items() if host not in live.vteps}
     return frozenset(registered | alive | silent | chosen | set(live.vteps.values()))

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from overweave.core.findings import Finding, Severity, note, warning
-from overweave.core.model import VXLAN_OVERHEAD
 from overweave.overlay.addresses import addresses
 from overweave.overlay.network import carried, existing_overlay, underlay_mtu
 from overweave.remote.facts.between.paths import PairFacts, Path, Travel
@@ -26,12 +25,12 @@ TOO_LOSSY = 0.1
 def wanted_mtu(facts: FleetFacts) -> int:
     """How large packets the underlay has to carry, in bytes: as the fleet asks for, else as the existing
     network was created, else as the hosts' interfaces allow."""
-    fleet = facts.fleet
+    fleet, advertise = facts.fleet, addresses(facts)[0].values()
     if fleet.network.mtu:
         return carried(fleet, fleet.network.mtu)
     if network := existing_overlay(facts):
-        return underlay_mtu(network)
-    return min(a.mtu for a in addresses(facts)[0].values())
+        return underlay_mtu(network, (a.address for a in advertise))
+    return min(a.mtu for a in advertise)
 
 
 def echoes(facts: FleetFacts) -> list[Finding]:
@@ -126,7 +125,7 @@ def sizes(facts: FleetFacts) -> list[Finding]:
     dead = False
     for direction, travel in _usable(facts).items():
         path = pairs.paths[direction]
-        inside = path.vxlan.largest + VXLAN_OVERHEAD if path.vxlan and path.vxlan.arrived else None
+        inside = path.vxlan.largest + path.overhead if path.vxlan and path.vxlan.arrived else None
         # A firewall that limits echoes may let no large one pass.
         whole = path.underlay if path.underlay is travel or not _is_rate_limited(path) else None
         outside = whole.largest if whole and whole.arrived else None

@@ -5,14 +5,14 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping
-from ipaddress import IPv4Address
+from ipaddress import ip_address
 
 from overweave.overlay.addresses import Advertise
 
 
 class Samples:
     def __init__(self, advertise: Mapping[str, Advertise]) -> None:
-        self._hosts = sorted((int(IPv4Address(one.address)), name) for name, one in advertise.items())
+        self._hosts = sorted((int(ip_address(one.address)), name) for name, one in advertise.items())
 
     def peers(self, host: str, ranges: Iterable[tuple[int, int]]) -> set[str]:
         """At least one other host of each part into which ``ranges`` cut the addresses."""

@@ -3,27 +3,31 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from ipaddress import IPv4Address
+from ipaddress import ip_address, ip_interface
 
+from overweave.core.engine_versions import version
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, warning
+from overweave.core.ip import is_ipv6
 from overweave.core.printable import one_line
 from overweave.overlay import anchor
-from overweave.overlay.addresses import addresses
+from overweave.overlay.addresses import addresses, family_of_swarm
 from overweave.overlay.network import network_differences
 from overweave.overlay.swarm_mode.nodes import sitting_out
 from overweave.overlay.swarm_mode.strays import INTERRUPTED, clones, describe_clone
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.parsing import ipv4
+from overweave.remote.facts.parsing import ip
 from overweave.remote.facts.swarm.nodes import ACTIVE
-from overweave.remote.steps import RunContainer
+from overweave.remote.steps import RunContainer, some
 
 CLOSED = "no container can join a network of the swarm there, not even by `docker run` (moby/moby#35889)"
 LATER = "one that is on it is cut off when it starts again"
 NEW_NODE = "`fab repair` makes it a node of its own; its copies of containers stay off the overlay"
 LEFT_OUT = "proofs leave it out"
+FIRST_OVER_IPV6 = (25,)
+"""The first engines whose overlays work between IPv6 addresses (moby/moby#46790)."""
 
 ENDING = "`docker swarm leave --force` ends that swarm, with its services, networks, secrets and configs;"
 
@@ -110,8 +114,8 @@ def known_by(facts: FleetFacts) -> list[Finding]:
             continue
         if not isinstance(host.engine, Engine) or not host.engine.member.there:
             continue
-        for address in dict.fromkeys((ipv4(host.engine.member.address), host.advertised)):
-            if address and IPv4Address(address).is_loopback:
+        for address in dict.fromkeys((ip(host.engine.member.address), host.advertised)):
+            if address and ip_address(address).is_loopback:
                 findings.append(
                     error(
                         "swarm.address",
@@ -134,6 +138,47 @@ def known_by(facts: FleetFacts) -> list[Finding]:
     return findings
 
 
+def families(facts: FleetFacts) -> list[Finding]:
+    """Hosts whose containers reach no others because of the family of an address: a VXLAN device has FDB
+    entries of one family only, and old engines make it for IPv4."""
+    vteps = {name: a.address for name, a in addresses(facts)[0].items()}
+    if len(facts.fleet.hosts) < 2 or not any(map(is_ipv6, vteps.values())):
+        return []
+    nodes = [facts.hosts[name].advertised for name in vteps]
+    over_ipv6 = is_ipv6(family_of_swarm([node for node in nodes if node] or vteps.values()))
+    others = some(name for name, address in vteps.items() if is_ipv6(address) == over_ipv6)
+    family = "IPv6" if over_ipv6 else "IPv4"
+    findings = []
+    for name, address in vteps.items():
+        engine = facts.hosts[name].engine
+        if is_ipv6(address) != over_ipv6:
+            named = ip(facts.fleet.host(name).advertise or "")
+            fix = f"name an {family} address with `advertise:` in the inventory"
+            if facts.hosts[name].advertised:
+                again = _joining_anew(facts, name, address)
+                fix = f"{fix}; then {again}" if named and is_ipv6(named) != over_ipv6 else again
+            findings.append(
+                error(
+                    "swarm.family",
+                    f"its address for VXLAN is {address}, and the swarm knows {others} by {family}",
+                    matters="containers reach only hosts with addresses of the same family",
+                    fix=fix,
+                    host=name,
+                )
+            )
+        elif over_ipv6 and isinstance(engine, Engine) and version(engine.version) < FIRST_OVER_IPV6:
+            findings.append(
+                error(
+                    "engine.ipv6",
+                    f"Docker {engine.version} sends no VXLAN over IPv6, and its address is {address}",
+                    matters="its containers reach no other host (moby/moby#41691)",
+                    fix="upgrade the engine to 25.0 or later, or use a swarm at IPv4 addresses",
+                    host=name,
+                )
+            )
+    return findings
+
+
 def _owns(host: HostFacts, address: str) -> bool:
     """Whether an address leads to a host, as far as anybody can tell: a public one may belong to its NAT, and
     one in the encrypted tunnel comes back with that."""
@@ -148,12 +193,14 @@ def _joining_anew(facts: FleetFacts, name: str, address: str) -> str:
     host = facts.hosts[name]
     replace = f"`fab replace-address {name}`"
     manages = isinstance(host.engine, Engine) and host.engine.member.manager
-    if not manages or facts.manager(facts.hosts, besides=name):
+    if not manages or facts.manager(facts.hosts, besides=name) or host.interfaces.holding(address):
         return f"{replace} lets it leave and join again, with its containers"
-    interface = next((i for i in host.interfaces.all if i.addresses and not i.is_dockers), None)
+    interface = next(
+        (i for i in host.interfaces.all if (i.addresses or i.addresses6) and not i.is_dockers), None
+    )
     device = interface.name if interface else "INTERFACE"
     return (
-        f"give it that address again, as by `ip address add {address}/32 dev {device}`: it is the only "
+        f"give it that address again, as by `ip address add {ip_interface(address)} dev {device}`: it is the only "
         f"manager, and nodes look for it there (docker/for-linux#523). Then {replace} moves it to its new one"
     )
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from overweave.core.model import VXLAN_OVERHEAD, VXLAN_PORT
+from overweave.core.model import VXLAN_PORT
 from overweave.remote.facts.between.paths import PairFacts, Path, Travel
 from overweave.remote.facts.between.report import Port
 
@@ -20,7 +20,7 @@ def verdicts(measured: PairFacts, wanted: tuple[str, ...]) -> dict[tuple[str, st
     by_pair = {}
     for pair, path in measured.paths.items():
         of_pair: dict[str, Verdict] = {}
-        frame = _frame(path.vxlan, measured)
+        frame = _frame(path, measured)
         if path.underlay is not None and not _filtered(path):
             of_pair["icmp"] = _icmp(path.underlay)
         if (bytes_ := _passes(path)) is not None:
@@ -51,7 +51,7 @@ def _filtered(path: Path) -> bool:
 def _passes(path: Path) -> int | None:
     """Bytes of the largest packet that arrived: an echo request, or a VXLAN frame where those are dropped."""
     if _filtered(path) and path.vxlan is not None:
-        return path.vxlan.largest + VXLAN_OVERHEAD if path.vxlan.largest else 0
+        return path.vxlan.largest + path.overhead if path.vxlan.largest else 0
     return path.underlay.largest if path.underlay is not None else None
 
 
@@ -70,12 +70,13 @@ def _mtu(passes: int, mtu: int) -> Verdict:
     return Verdict(False, f"{passes or 'no'} bytes pass, {mtu} don't")
 
 
-def _frame(travel: Travel | None, measured: PairFacts) -> Verdict | None:
+def _frame(path: Path, measured: PairFacts) -> Verdict | None:
+    travel = path.vxlan
     if travel is None or not travel.sent:
         return None
     # The name of the check has the usual port.
     at = f" at UDP {measured.vxlan}" if measured.vxlan != VXLAN_PORT else ""
-    inner = measured.mtu - VXLAN_OVERHEAD
+    inner = measured.mtu - path.overhead
     if not travel.arrived:
         return Verdict(False, f"no VXLAN frame arrived{at}")
     return Verdict(True, f"{travel.arrived} of {travel.sent} frames{at}, {travel.largest} of {inner} bytes")

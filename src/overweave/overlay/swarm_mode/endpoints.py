@@ -7,7 +7,7 @@ from dataclasses import replace
 from overweave.core.model import MANAGER_PORT
 from overweave.overlay.addresses import Advertise, addresses, choose_addresses
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.parsing import ipv4
+from overweave.remote.facts.parsing import ip
 
 from .nodes import member_of
 
@@ -25,7 +25,7 @@ def control_addresses(facts: FleetFacts) -> dict[str, Advertise]:
     keeps the two apart (``--data-path-addr``)."""
     data, _ = addresses(facts)
     hosts = {name: facts.hosts[name] for name in data}
-    nodes = {name: ipv4(member.address) for name, host in hosts.items() if (member := member_of(host)).active}
+    nodes = {name: ip(member.address) for name, host in hosts.items() if (member := member_of(host)).active}
     if all(address == hosts[name].advertised for name, address in nodes.items()):
         return data
     # The inventory's `advertise:` is the address for containers.
@@ -39,5 +39,5 @@ def control_addresses(facts: FleetFacts) -> dict[str, Advertise]:
 def routers(facts: FleetFacts, *, control: bool = False) -> dict[str, str]:
     """Nodes that are known by the address of a router in front of them, as in clouds, with that address."""
     nodes = {name: host for name, host in facts.hosts.items() if member_of(host).active}
-    known = {n: ipv4(member_of(host).address) if control else host.advertised for n, host in nodes.items()}
+    known = {n: ip(member_of(host).address) if control else host.advertised for n, host in nodes.items()}
     return {name: address for name, address in known.items() if nodes[name].is_behind(address)}

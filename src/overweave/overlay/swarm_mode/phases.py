@@ -7,12 +7,14 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from overweave.core.engine_versions import version
+from overweave.core.ip import is_ipv6, with_port
 from overweave.core.model import Fleet
 from overweave.overlay import address_unit, anchor, boot_unit
 from overweave.overlay.addresses import Advertise, addresses
 from overweave.overlay.free_subnets import swarm_pool
 from overweave.overlay.images import provide_images
 from overweave.overlay.network import (
+    mtu_option,
     network_differences,
     network_spec,
     remove_anchors,
@@ -125,13 +127,13 @@ class Deployment:
         # Managers of an existing swarm may have other addresses than those for containers.
         known = self.members[self.via].remotes
         new = (n for n in (self.via, *self.fleet.managers) if not (known and self.members[n].there))
-        remotes = dict.fromkeys((*known, *(f"{self.control[n].address}:{self.ports[n]}" for n in new)))
+        remotes = dict.fromkeys((*known, *(with_port(self.control[n].address, self.ports[n]) for n in new)))
         return JoinSwarm(
             name,
             "containers of all hosts share its networks",
             address,
             self.via,
-            tuple(remote for remote in remotes if remote != f"{address}:{port}"),
+            tuple(remote for remote in remotes if remote != with_port(address, port)),
             self._will_manage(name),
             port,
             self.advertise[name].address,
@@ -209,14 +211,14 @@ def begin_swarm(deployment: Deployment) -> Stage:
 
 
 def _resize_ingress(deployment: Deployment, first: str) -> list[Step]:
-    """In a tunnel, full packets of the engines' own size would travel as two."""
-    engine = deployment.facts.hosts[first].engine
-    if not deployment.fleet.tunnel or not isinstance(engine, Engine):
+    """In a tunnel or over IPv6, full packets of the engines' own size don't fit."""
+    engine, over_ipv6 = deployment.facts.hosts[first].engine, is_ipv6(deployment.advertise[first].address)
+    if not (deployment.fleet.tunnel or over_ipv6) or not isinstance(engine, Engine):
         return []
     if version(engine.version) < FIRST_WITH_INGRESS:
         return []
-    mtu = min(advertise.mtu for advertise in deployment.advertise.values())
-    return [ResizeIngress(first, "its packets have to fit into the tunnel", mtu)]
+    why = "the header of IPv6 needs room" if over_ipv6 else "its packets have to fit into the tunnel"
+    return [ResizeIngress(first, why, mtu_option(deployment.facts, None))]
 
 
 def remove_lost_nodes(deployment: Deployment) -> Stage:

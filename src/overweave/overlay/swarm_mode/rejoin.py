@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from overweave.core.errors import Refused, refuse
+from overweave.core.ip import with_port
 from overweave.overlay import address_unit, anchor, boot_unit
 from overweave.overlay.addresses import addresses
 from overweave.overlay.phases import make_plan_of
@@ -205,7 +206,7 @@ def join(turn: Turn) -> Stage:
     ]
     if not turn.is_back:
         ports, control = manager_ports(turn.facts), control_addresses(as_left(turn.facts, name))[name].address
-        remotes = (f"{manager.address}:{ports[turn.via]}",)
+        remotes = (with_port(manager.address, ports[turn.via]),)
         how = note.manager, ports[name], turn.address, note.availability
         steps.append(JoinSwarm(name, turn.why, control, turn.via, remotes, *how))
     if note.labels:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, ip_address
 
 from overweave.core.errors import EngineError
 from overweave.core.printable import one_line
@@ -130,7 +130,8 @@ def fact(raw: Json, owner: Json, host: str) -> ContainerFact:
 def swarm_address(engine: EngineReader, host: str) -> str:
     """The address at which an engine in a swarm receives VXLAN, "" outside a swarm. Raises `EngineError`."""
     with _reading("reading the engine's state", host):
-        return _address(text((engine.info().get("Swarm") or {}).get("NodeAddr") or ""))
+        address = text((engine.info().get("Swarm") or {}).get("NodeAddr") or "")
+        return str(ip_address(address)) if address else ""
 
 
 def _endpoint(name: str, raw: Mapping[str, Json]) -> Endpoint:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from functools import cached_property
-from ipaddress import IPv4Address
+from ipaddress import ip_address
 from posixpath import basename
 
 from overweave.core.command import query_script
@@ -45,7 +45,7 @@ from .engine import DaemonJson, Engine
 from .identity import Identity
 from .interfaces import Interfaces
 from .known import Known
-from .parsing import NONSENSE, ipv4
+from .parsing import NONSENSE, ip, ipv4
 from .peers import Peers
 from .question import Answers, Question, ask_all
 from .tunnel import TunnelFacts
@@ -121,9 +121,7 @@ class HostFacts:
         is the address with which it joined."""
         if isinstance(self.engine, Engine) and self.engine.member.active:
             node_certificate = self.node_certificate
-            return (node_certificate.data_path if node_certificate else "") or ipv4(
-                self.engine.member.address
-            )
+            return (node_certificate.data_path if node_certificate else "") or ip(self.engine.member.address)
         flags = self.unit.arguments if isinstance(self.unit, Unit) else ()
         flag = next((a.partition("=")[2] for a in flags if a.startswith(ADVERTISE)), "")
         address_or_interface = flag.rpartition(":")[0] or flag
@@ -135,10 +133,13 @@ class HostFacts:
     def is_behind(self, address: str) -> bool:
         """Whether an address that the host lacks is its router's, as far as anybody can tell: ssh reaches the
         host there, or it is public while the host has only private ones."""
-        if not address or self.interfaces.holding(address) or IPv4Address(address).is_loopback:
+        if not address or self.interfaces.holding(address) or ip_address(address).is_loopback:
             return False
         own = (a.ip for interface in self.interfaces.all for a in interface.addresses)
-        is_public = IPv4Address(address).is_global and not any(ip.is_global for ip in own)
+        # Routers don't translate IPv6 as they do IPv4: a public address that the host lacks is a lost one.
+        is_public = (
+            bool(ipv4(address)) and ip_address(address).is_global and not any(a.is_global for a in own)
+        )
         return is_public or address == self.reached_at
 
 

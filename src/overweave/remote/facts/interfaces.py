@@ -1,30 +1,41 @@
-"""IPv4 addresses and routes of a host."""
+"""The addresses of a host, and its IPv4 routes."""
 
 from __future__ import annotations
 
 import json
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
-from ipaddress import IPv4Address, IPv4Interface, IPv4Network
+from dataclasses import dataclass, field, replace
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 from typing import Any
 
 from overweave.core.command import Result, query
 from overweave.core.errors import CommandFailed
+from overweave.core.ip import is_ipv6
 
 from .parsing import ipv4, objects, text, whole
 from .question import Question
 
-QUERIES = (query("ip", "-json", "-4", "address", "show"), query("ip", "-json", "-4", "route", "show"))
+QUERIES = (
+    query("ip", "-json", "-4", "address", "show"),
+    query("ip", "-json", "-4", "route", "show"),
+    query("ip", "-json", "-6", "address", "show", "scope", "global"),
+)
 
 
 @dataclass(frozen=True)
 class Interface:
-    """``mtu`` is in bytes. ``addresses`` are those of global scope, in the kernel's order."""
+    """``mtu`` is in bytes. ``addresses`` are IPv4 and ``addresses6`` IPv6: those of global scope, in the
+    kernel's order, and temporary ones last."""
 
     name: str
     mtu: int
     addresses: tuple[IPv4Interface, ...]
+    addresses6: tuple[IPv6Interface, ...] = ()
+
+    def of_family(self, address: str) -> tuple[IPv4Interface | IPv6Interface, ...]:
+        """Its addresses of the same family as ``address``."""
+        return self.addresses6 if is_ipv6(address) else self.addresses
 
     @property
     def is_dockers(self) -> bool:
@@ -54,7 +65,7 @@ class Interfaces:
 
     def holding(self, address: str) -> Interface | None:
         """The interface that has an address, or None if the host does not own it."""
-        return next((i for i in self.all if any(str(a.ip) == address for a in i.addresses)), None)
+        return next((i for i in self.all if any(str(a.ip) == address for a in i.of_family(address))), None)
 
     def way(self, address: IPv4Address) -> Route | None:
         """The narrowest route to an address, or None without one."""
@@ -64,34 +75,39 @@ class Interfaces:
 
 def parse_interfaces(results: Sequence[Result]) -> Interfaces:
     """Raises `CommandFailed` if iproute2 is missing or too old for JSON (before 4.13)."""
-    for result in results:
+    # A kernel without IPv6 may fail the last query.
+    for result in results[:2]:
         if not result.ok:
             raise CommandFailed(
                 str(result.command), result.status, result.output, hint="install iproute2 4.13 or later"
             )
     try:
-        links, routes = (json.loads(result.stdout or "[]") for result in results)
+        links, routes, links6 = (json.loads((r.stdout if r.ok else "") or "[]") for r in results)
     except RecursionError as e:
         raise ValueError("JSON without an end to its depth") from e
-    return Interfaces(
-        tuple(
-            Interface(
-                text(link["ifname"]),
-                whole(link["mtu"]),
-                tuple(
-                    IPv4Interface(f"{a['local']}/{a['prefixlen']}")
-                    for a in link["addr_info"]
-                    if a["family"] == "inet" and a["scope"] == "global"
-                ),
-            )
-            for link in links
-            if link.get("ifname")
-        ),
-        tuple(_route(r) for r in routes if r.get("type", "unicast") == "unicast"),
-    )
+    found = {i.name: i for i in (_interface(link) for link in links if link.get("ifname"))}
+    for link in links6:
+        if link.get("ifname") and (addresses6 := _addresses6(link)):
+            interface = found.get(text(link["ifname"])) or _interface({**link, "addr_info": []})
+            found[interface.name] = replace(interface, addresses6=addresses6)
+    unicast = (route for route in routes if route.get("type", "unicast") == "unicast")
+    return Interfaces(tuple(found.values()), tuple(map(_route, unicast)))
 
 
 QUESTION = Question(QUERIES, parse_interfaces)
+
+
+def _interface(link: Mapping[str, Any]) -> Interface:
+    usable = (a for a in link["addr_info"] if a["family"] == "inet" and a["scope"] == "global")
+    addresses = tuple(IPv4Interface(f"{a['local']}/{a['prefixlen']}") for a in usable)
+    return Interface(text(link["ifname"]), whole(link["mtu"]), addresses)
+
+
+def _addresses6(link: Mapping[str, Any]) -> tuple[IPv6Interface, ...]:
+    # iproute2 prints an empty object for each address of another scope. `dadfailed`: a neighbour has it.
+    usable = [a for a in link["addr_info"] if a and not a.get("dadfailed")]
+    usable.sort(key=lambda a: bool(a.get("temporary")))
+    return tuple(IPv6Interface(f"{a['local']}/{a['prefixlen']}") for a in usable)
 
 
 def _route(raw: Mapping[str, Any]) -> Route:

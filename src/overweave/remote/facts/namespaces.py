@@ -33,7 +33,8 @@ class Link:
     """A network device. ``kind`` is ``vxlan``, ``bridge``, ``veth``, … or "" for hardware.
 
     ``peer`` is the index of the other end of a veth pair, which may be in another namespace. Only vxlan
-    devices have ``vni``, ``port`` (UDP) and ``local``. ``addresses`` are IPv4 in CIDR form.
+    devices have ``vni``, ``port`` (UDP) and ``local``. ``addresses`` are IPv4 in CIDR form, ``addresses6``
+    the IPv6 ones of global scope.
     """
 
     name: str
@@ -51,6 +52,7 @@ class Link:
     addresses: tuple[str, ...]
     sent: int
     received: int
+    addresses6: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -266,16 +268,19 @@ def _link(raw: Mapping[str, Any]) -> Link:
         peer=_number(raw, "link_index"),
         vni=_number(data, "id"),
         port=_number(data, "port"),
-        local=_text(data, "local"),
-        addresses=tuple(_addresses(raw.get("addr_info"))),
+        local=_text(data, "local") or _text(data, "local6"),
+        addresses=tuple(_addresses(raw.get("addr_info"), "inet")),
+        addresses6=tuple(_addresses(raw.get("addr_info"), "inet6")),
         sent=_number(_map(stats, "tx"), "packets"),
         received=_number(_map(stats, "rx"), "packets"),
     )
 
 
-def _addresses(value: object) -> Iterable[str]:
+def _addresses(value: object, family: str) -> Iterable[str]:
     for raw in value if isinstance(value, list) else ():
-        if isinstance(raw, dict) and raw.get("family") == "inet":
+        if not isinstance(raw, dict) or raw.get("family") != family:
+            continue
+        if family == "inet" or raw.get("scope") == "global":
             yield f"{_text(raw, 'local')}/{_number(raw, 'prefixlen')}"
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, ip_address
 from typing import Any
 
 from overweave.core.errors import EngineError
@@ -57,6 +57,15 @@ def ipv4(words: str) -> str:
     """An IPv4 address, "" for anything else."""
     try:
         return str(IPv4Address(words))
+    except ValueError:
+        return ""
+
+
+def ip(words: str) -> str:
+    """An IPv4 or IPv6 address in its canonical form, "" for anything else."""
+    try:
+        # Python takes any text for the zone of an IPv6 address, and no node's address has one.
+        return "" if "%" in words else str(ip_address(words))
     except ValueError:
         return ""
 

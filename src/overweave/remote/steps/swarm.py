@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from overweave.core.command import Secret
+from overweave.core.ip import with_port
 from overweave.core.model import MANAGER_PORT
 from overweave.core.printable import one_line
 
@@ -51,7 +52,7 @@ class JoinSwarm(HostStep):
     availability: str = ""
 
     def __str__(self) -> str:
-        at = self.address if self.port == MANAGER_PORT else f"{self.address}:{self.port}"
+        at = self.address if self.port == MANAGER_PORT else with_port(self.address, self.port)
         apart = f" (VXLAN at {self.data_path})" if self.data_path not in ("", self.address) else ""
         return f"join the swarm at {at}{apart} as a {'manager' if self.manager else 'worker'}"
 

@@ -17,9 +17,9 @@ from overweave.remote.facts.interfaces import QUERIES, Interface, Route, parse_i
 CAPTURED = Path(__file__).parent / "captured"
 
 
-def parsed(address, route):
+def parsed(address, route, address6=""):
     return parse_interfaces(
-        [Result(q, 0, text, "") for q, text in zip(QUERIES, (address, route), strict=True)]
+        [Result(q, 0, text, "") for q, text in zip(QUERIES, (address, route, address6), strict=True)]
     )
 
 

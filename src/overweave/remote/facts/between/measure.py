@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MappingProxyType
 
 from overweave.core.errors import OverweaveError
+from overweave.core.ip import is_ipv6
 from overweave.core.parallel import WIDTH, Cancel, each, width_among
 from overweave.core.protocols import Clock, Reader
 
@@ -50,6 +51,10 @@ def measure(
     agents: dict[str, Agent] = {}
     lost: dict[str, str] = {}
 
+    def are_peers(name: str, other: str) -> bool:
+        # There is no path from an IPv4 address to an IPv6 address.
+        return other != name and is_ipv6(addresses[name]) == is_ipv6(addresses[other])
+
     def start(name: str) -> None:
         agents[name] = agent = Agent(
             readers[name], ends[name], token=token, vni=vni, mtu=mtu, vxlan=vxlan, peers=len(ends) - 1
@@ -57,7 +62,7 @@ def measure(
         agent.tell(
             " ".join(map(str, ("peer", peer.number, *routers.get(other, (peer.address,)))))
             for other, peer in ends.items()
-            if other != name
+            if are_peers(name, other)
         )
         for want in listens.get(name, ()):
             at = want.address or addresses[name]
@@ -83,7 +88,7 @@ def measure(
             agents[name].tell(
                 f"probe {port} {ends[other].number} {mode}"
                 for other in present
-                if other != name
+                if are_peers(name, other)
                 for port, mode in _probes(agents[other].report, addresses[other], listens.get(other, ()))
             )
         stage(present, DONE, lambda name: agents[name].tell(["go"]), width_among(len(present)))

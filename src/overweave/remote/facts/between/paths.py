@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from overweave.core.model import VXLAN_PORT
+from overweave.core.ip import is_ipv6, vxlan_overhead
+from overweave.core.model import VXLAN_OVERHEAD, VXLAN_PORT
 
 from .report import BYE, DONE, HOST, VXLAN, Arrivals, Port, Report, Taken
 
@@ -50,11 +51,12 @@ class Travel:
 class Path:
     """One direction between two hosts. ``ports`` says for each port that was probed: ok, silent (no answer),
     mute (a connection that carried nothing) or the errno. ``underlay`` and ``vxlan`` are None if they were
-    not measured."""
+    not measured. ``overhead``: the bytes that VXLAN adds to a packet on this path."""
 
     ports: Mapping[Port, str] = field(default_factory=dict)
     underlay: Travel | None = None
     vxlan: Travel | None = None
+    overhead: int = VXLAN_OVERHEAD
 
 
 @dataclass(frozen=True)
@@ -110,15 +112,15 @@ def assemble(
         )
     through = [name for name in addresses if name not in lost]
     paths = {
-        (a, b): _path(reports[a], reports[b], numbers[a], numbers[b])
+        (a, b): _path(reports[a], reports[b], numbers[a], numbers[b], vxlan_overhead(addresses[b]))
         for a in through
         for b in through
-        if a != b
+        if a != b and is_ipv6(addresses[a]) == is_ipv6(addresses[b])
     }
     return PairFacts(mtu, ends, paths, vxlan)
 
 
-def _path(sender: Report, receiver: Report, from_: int, to: int) -> Path:
+def _path(sender: Report, receiver: Report, from_: int, to: int, overhead: int) -> Path:
     ports = {
         # A probe that arrived counts, even if its answer was lost: that belongs to the other direction.
         port: "ok" if (port, from_) in receiver.arrived_probes else result
@@ -129,6 +131,7 @@ def _path(sender: Report, receiver: Report, from_: int, to: int) -> Path:
         ports,
         _travel(HOST, sender, receiver, from_, to),
         _travel(VXLAN, sender, receiver, from_, to),
+        overhead,
     )
 
 

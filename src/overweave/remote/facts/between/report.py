@@ -112,7 +112,7 @@ class Report:
 
 # [0-9] and not \d, which also matches the digits of other scripts.
 _PORT = r"(?P<protocol>tcp|udp) (?P<port>[0-9]{1,5})"
-_AT = rf"{_PORT} (?P<address>[0-9.]{{7,15}})"
+_AT = rf"{_PORT} (?P<address>[0-9a-f.:]{{2,45}})"
 _ERRNO = r"E[A-Z0-9]{1,20}"
 SHAPES = {
     "held": re.compile(_AT),

@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from overweave.core.command import Result
 from overweave.remote import certificates
 from overweave.remote.facts.docker_unit import query_engine_process
-from overweave.remote.facts.parsing import ipv4
+from overweave.remote.facts.parsing import ip
 from overweave.remote.facts.question import Question
 
 LOOK = """\
@@ -70,7 +70,7 @@ def parse_node_certificate(results: Sequence[Result]) -> NodeCertificate | None:
         return None
     node, unit = certificates.subject(text)
     time = datetime.fromtimestamp(int(now), UTC)
-    return NodeCertificate(*span, time, node, unit == MANAGER, ipv4(data_path))
+    return NodeCertificate(*span, time, node, unit == MANAGER, ip(data_path))
 
 
 QUESTION = Question(QUERIES, parse_node_certificate)

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from ipaddress import ip_network
 
 from overweave.core.command import query_script
+from overweave.core.ip import without_port
 from overweave.core.printable import one_line
 from overweave.core.protocols import EngineReader, Json, Reader
 from overweave.remote.facts.parsing import objects, reading_answer, text, whole
@@ -50,8 +51,8 @@ class Member:
     @property
     def managers(self) -> dict[str, int]:
         """The ports of the ``remotes``, by address."""
-        parts = (remote.rpartition(":") for remote in self.remotes)
-        return {address: int(port) for address, _, port in parts if port.isdecimal() and len(port) < 6}
+        parts = ((without_port(remote), remote.rpartition(":")[2]) for remote in self.remotes)
+        return {address: int(port) for address, port in parts if port.isdecimal() and len(port) < 6}
 
 
 @dataclass(frozen=True)
@@ -195,5 +196,5 @@ def _node(raw: Json) -> Node:
         version=whole((raw.get("Version") or {}).get("Index") or 0),
         spec=dict(spec),
         authority=_authority(raw.get("Description") or {}),
-        raft_address=text(manager.get("Addr") or "").rpartition(":")[0],
+        raft_address=without_port(text(manager.get("Addr") or "")),
     )

@@ -1,0 +1,27 @@
+"""What differs between a host's IPv4 address and its IPv6 address. Addresses are canonical texts."""
+
+from __future__ import annotations
+
+from .model import VXLAN_OVERHEAD
+
+IPV6_HEADER_EXTRA = 20
+"""Bytes by which the header of IPv6 is longer than that of IPv4."""
+
+
+def is_ipv6(address: str) -> bool:
+    return ":" in address
+
+
+def with_port(address: str, port: int) -> str:
+    """``10.0.0.1:2377``, or ``[fd00::1]:2377``."""
+    return f"[{address}]:{port}" if is_ipv6(address) else f"{address}:{port}"
+
+
+def without_port(endpoint: str) -> str:
+    """The address in what `with_port` returns."""
+    return endpoint.rpartition(":")[0].strip("[]")
+
+
+def vxlan_overhead(address: str) -> int:
+    """Bytes that VXLAN adds to each packet of a container, on its way to a host at this address."""
+    return VXLAN_OVERHEAD + (IPV6_HEADER_EXTRA if is_ipv6(address) else 0)
