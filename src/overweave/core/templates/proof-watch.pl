@@ -13,6 +13,7 @@ alarm $seconds;
 my ($AF_PACKET, $ETH_P_ALL, $SO_ATTACH_FILTER, $SOL_PACKET, $PACKET_STATISTICS) = (17, 3, 26, 263, 6);
 my ($OUTGOING, $IPV4, $TCP, $UDP, $ESP, $GOSSIP, $ENOUGH) = (4, 0x800, 6, 17, 50, 7946, 20);
 my (%told, $readable);
+my $ipv6 = grep { /:/ } @others;                   # all are of one family
 
 sub report { syswrite STDOUT, join(' ', $token, $role, @_) . "\n" }
 
@@ -24,13 +25,22 @@ sub byte   { [ 0x30, 0, 0, $_[0] ] }
 sub one_of { my $left = 2 * @_ + 1; ((map { $left -= 2; ([ 0x15, 0, 1, $_ ], [ 5, 0, 0, $left ]) } @_), [ 6, 0, 0, 0 ]) }
 sub none_of { map { ([ 0x15, 0, 1, $_ ], [ 6, 0, 0, 0 ]) } @_ }
 # Only the first fragment of a packet has ports: the bytes of a later one may look like any.
-sub first_fragment { ([ 0x28, 0, 0, 6 ], [ 0x54, 0, 0, 0x1fff ], one_of(0)) }
-sub behind_ip { ([ 0xb1, 0, 0, 0 ], [ $_[0] == 4 ? 0x40 : 0x48, 0, 0, $_[1] ]) }   # 2 or 4 bytes at an offset
+# Fragments of IPv6 have a header of their own, so none of them counts as UDP, TCP or ESP.
+sub first_fragment { $ipv6 ? () : ([ 0x28, 0, 0, 6 ], [ 0x54, 0, 0, 0x1fff ], one_of(0)) }
+sub behind_ip {                                    # 2 or 4 bytes at an offset
+    ($ipv6 ? [ 1, 0, 0, 40 ] : [ 0xb1, 0, 0, 0 ], [ $_[0] == 4 ? 0x40 : 0x48, 0, 0, $_[1] ]);
+}
+my $protocol_at = $ipv6 ? 6 : 9;
+sub protocol { (byte($protocol_at), one_of(@_)) }
+sub header_length { $ipv6 ? 40 : 4 * (ord($_[0]) & 15) }
 
 # A packet in a VLAN, and one that goes through a bond or bridge, passes two interfaces: the first one counts.
 my @second = map { /^(\d+)/ } grep { /^\d+: \Q$interface\E[:\@]/ or / (?!vrf)\w+_slave / } qx(ip -o -d link 2>/dev/null);
-my @leaves = (load(4), one_of($OUTGOING), load(0), one_of($IPV4), load(48), one_of(0), load(8), none_of(@second));
-my @to_others = (word(16), one_of(map { unpack 'N', inet_aton($_) } @others));
+my @leaves = (load(4), one_of($OUTGOING), load(0), one_of($ipv6 ? 0x86dd : $IPV4), load(48), one_of(0), load(8),
+    none_of(@second));
+# Of an IPv6 address the last four bytes: all sixteen of hundreds of hosts don't fit into a filter.
+my @to_others = (word($ipv6 ? 36 : 16),
+    one_of(map { $ipv6 ? unpack 'x12 N', Socket::inet_pton(Socket::AF_INET6(), $_) : unpack 'N', inet_aton($_) } @others));
 
 sub watch {
     my @filter = (@leaves, first_fragment(), @_, [ 6, 0, 0, 0x40000 ]);
@@ -50,24 +60,25 @@ sub passed { unpack 'L', getsockopt($_[0], $SOL_PACKET, $PACKET_STATISTICS) // "
 
 my $encrypted = $tunnel
     # WireGuard's packets with data: those of a handshake prove nothing.
-    ? watch(byte(9), one_of($UDP), behind_ip(2, 0), one_of($tunnel), behind_ip(4, 8), one_of(0x04000000))
-    : watch(@to_others, byte(9), one_of($ESP));
+    ? watch(protocol($UDP), behind_ip(2, 0), one_of($tunnel), behind_ip(4, 8), one_of(0x04000000))
+    : watch(@to_others, protocol($ESP));
 my @of_network = $vnis eq '-' ? ()
     : (behind_ip(4, 12), [ 0x54, 0, 0, 0xffffff00 ], one_of(map { $_ << 8 } split /,/, $vnis));
-my $vxlan  = watch(@to_others, byte(9), one_of($UDP), behind_ip(2, 2), one_of($port), @of_network);
-my $gossip = watch(@to_others, byte(9), one_of($TCP, $UDP), behind_ip(2, 2), one_of($GOSSIP));
+my $vxlan  = watch(@to_others, protocol($UDP), behind_ip(2, 2), one_of($port), @of_network);
+my $gossip = watch(@to_others, protocol($TCP, $UDP), behind_ip(2, 2), one_of($GOSSIP));
 
 # --- what is in a packet
 
 sub saw {
     my ($packet, @what) = @_;
-    my $line = join ' ', inet_ntoa(substr $packet, 16, 4), @what;
+    my $to = $ipv6 ? Socket::inet_ntop(Socket::AF_INET6(), substr $packet, 24, 16) : inet_ntoa(substr $packet, 16, 4);
+    my $line = join ' ', $to, @what;
     report('saw', $line) if keys %told < $ENOUGH and !$told{$line}++;
 }
 
 sub frame {                                        # of Ethernet, in a VXLAN packet
     my $packet = shift;
-    my $at = 4 * (ord($packet) & 15) + 16;
+    my $at = header_length($packet) + 16;
     return if length $packet < $at + 14;
     my ($vni, $type) = (unpack("x$at X4 N", $packet) >> 8, unpack "x$at x12 n", $packet);
     my $inner = substr $packet, $at + 14;
@@ -84,8 +95,8 @@ sub frame {                                        # of Ethernet, in a VXLAN pac
 # that. An encrypted one begins with 0 or 1 and random bytes (UDP), or with type 10 (TCP).
 sub message {
     my $packet = shift;
-    my $header = 4 * (ord($packet) & 15);
-    my $udp = ord(substr $packet, 9) == $UDP;
+    my $header = header_length($packet);
+    my $udp = ord(substr $packet, $protocol_at) == $UDP;
     my $at = $header + ($udp ? 8 : 4 * (ord(substr($packet, $header + 12, 1) || "\0") >> 4));
     return if length $packet <= $at;
     my $data = substr $packet, $at;

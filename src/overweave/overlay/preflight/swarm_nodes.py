@@ -200,8 +200,9 @@ def _joining_anew(facts: FleetFacts, name: str, address: str) -> str:
     )
     device = interface.name if interface else "INTERFACE"
     return (
-        f"give it that address again, as by `ip address add {ip_interface(address)} dev {device}`: it is the only "
-        f"manager, and nodes look for it there (docker/for-linux#523). Then {replace} moves it to its new one"
+        f"give it that address again, as by `ip address add {ip_interface(address)} dev {device}`: it is "
+        "the only manager, and nodes look for it there (docker/for-linux#523). "
+        f"Then {replace} moves it to its new one"
     )
 
 

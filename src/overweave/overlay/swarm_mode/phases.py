@@ -170,7 +170,8 @@ def prepare_hosts(deployment: Deployment) -> Stage:
     for name in fleet.names:
         steps += (image for image in provide_images(fleet, facts.hosts[name]) if image.archive is None)
         steps += _equip(deployment, name) if deployment.manager_now else ()
-        steps += address_unit.update(fleet.host(name), facts.hosts[name].address_unit)
+        address = deployment.advertise[name].address
+        steps += address_unit.update(fleet.host(name), facts.hosts[name].address_unit, address)
     return Stage("images and notes", tuple(steps))
 
 

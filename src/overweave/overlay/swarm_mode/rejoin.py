@@ -202,7 +202,7 @@ def join(turn: Turn) -> Stage:
     name, note, manager = turn.name, turn.note, member_of(turn.facts.hosts[turn.via])
     steps: list[Step] = [
         *boot_unit.install(name, turn.host.boot, turn.address, {}),
-        *address_unit.update(turn.facts.fleet.host(name), turn.host.address_unit),
+        *address_unit.update(turn.facts.fleet.host(name), turn.host.address_unit, turn.address),
     ]
     if not turn.is_back:
         ports, control = manager_ports(turn.facts), control_addresses(as_left(turn.facts, name))[name].address

@@ -98,9 +98,9 @@ QUESTION = Question(QUERIES, parse_interfaces)
 
 
 def _interface(link: Mapping[str, Any]) -> Interface:
+    name, mtu = text(link["ifname"]), whole(link["mtu"])
     usable = (a for a in link["addr_info"] if a["family"] == "inet" and a["scope"] == "global")
-    addresses = tuple(IPv4Interface(f"{a['local']}/{a['prefixlen']}") for a in usable)
-    return Interface(text(link["ifname"]), whole(link["mtu"]), addresses)
+    return Interface(name, mtu, tuple(IPv4Interface(f"{a['local']}/{a['prefixlen']}") for a in usable))
 
 
 def _addresses6(link: Mapping[str, Any]) -> tuple[IPv6Interface, ...]:
