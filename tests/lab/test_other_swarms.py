@@ -89,7 +89,7 @@ def public_and_private_addresses(bed):
     begin(bed, at=f"{PUBLIC}.11")
     join(bed, "host2", f"--advertise-addr {LAN}.12")
     # Each sends from the address beside its peer's, which is not the one that the peer knows.
-    findings = json.loads(bed.fab("preflight", "--json", "-").ok().out)["findings"]
+    findings = json.loads(bed.fab("preflight", "--json", "-").out)["findings"]
     for finding in (finding for finding in findings if finding["check"] == "addresses.source"):
         bed.do(finding["host"], finding["fix"].split("`")[1])
     return {"firewall.exposed"}

@@ -71,7 +71,7 @@ FAULTS = (
           f"ip neigh replace {NET}.13 lladdr $mac dev other0 nud permanent; "
           f"ip route add {NET}.13/32 dev other0 src {NET}.12",
           "ip link delete other0", ("addresses.interface warning",),
-          f"packets to host3 leave by other0, but {NET}.12 of eth0 is advertised", alone=True),
+          f"host2 sends to {NET}.13 by other0, not by eth0", alone=True),
     Fault("live-restore", settings('{"live-restore": true}') + "; systemctl reload docker",
           f"{NO_SETTINGS}; {RESTART}", ("engine.live-restore warning",),
           "live-restore is on"),

@@ -21,6 +21,7 @@ from overweave.remote.facts.store.external import External
 from overweave.remote.facts.store.remembered import Remembered
 
 from .addresses import Advertise, addresses, vxlan_port
+from .flows import flows
 from .session import Session
 from .swarm_mode.endpoints import control_addresses, routers
 from .tunnel.connections import connected, is_stale
@@ -52,10 +53,13 @@ def _with_paths(session: Session, facts: FleetFacts) -> FleetFacts:
 
 
 def look_at_machines(session: Session, facts: FleetFacts) -> dict[str, machine.Machine]:
-    """The kernels, firewalls and disks of all hosts. No packet is sent between them."""
+    """The kernels, routes, firewalls and disks of all hosts. No packet is sent between them."""
+    by_host = flows(facts)
     return each(
         session.fleet.names,
-        lambda name: machine.look_at_machine(session.hosts[name], facts.hosts[name], clock=session.clock),
+        lambda name: machine.look_at_machine(
+            session.hosts[name], facts.hosts[name], clock=session.clock, flows=by_host[name]
+        ),
         cancel=session.cancel,
     ).all()
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Network
 
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import Fleet
@@ -12,8 +12,6 @@ from overweave.overlay.free_subnets import free_overlay_subnet
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-
-from .samples import Samples
 
 NAT = "10.0.2.15"
 """The address that VirtualBox gives to every machine that Vagrant creates."""
@@ -58,48 +56,6 @@ def nat(facts: FleetFacts) -> list[Finding]:
                     matters="no other host reaches it there (moby/moby#17248)",
                     fix="set `advertise:` in the inventory to an address that the others reach: it has "
                     f"{', '.join(others) or 'no other'}",
-                    host=name,
-                )
-            )
-    return findings
-
-
-def ways(facts: FleetFacts) -> list[Finding]:
-    """Do packets to the peers leave by the interface whose address is advertised?"""
-    if facts.survey:
-        # No route leads into a tunnel that is still to be made, and none has to lead to hosts behind routers.
-        return []
-    if facts.fleet.tunnel and facts.fleet.tunnel.keeping:
-        # The main table does not tell where these packets go.
-        return []
-    chosen = {name: advertise for name, advertise in addresses(facts)[0].items() if advertise.address != NAT}
-    findings = []
-    peers = {name: IPv4Address(advertise.address) for name, advertise in chosen.items()}
-    samples = Samples(chosen)
-    for name, advertise in chosen.items():
-        interfaces = facts.hosts[name].interfaces
-        ranges = ((int(r.destination[0]), int(r.destination[-1])) for r in interfaces.routes)
-        tried = (interfaces.way(peers[other]) for other in samples.peers(name, ranges))
-        if all(route and route.interface == advertise.interface for route in tried):
-            continue
-        by_interface: dict[str, list[str]] = {}
-        for other, peer in peers.items():
-            route = interfaces.way(peer)
-            if other != name and (way := route.interface if route else "") != advertise.interface:
-                by_interface.setdefault(way, []).append(other)
-        for way, others in by_interface.items():
-            findings.append(
-                warning(
-                    "addresses.interface",
-                    f"packets to {', '.join(others)} leave by {way}, but {advertise.address} of "
-                    f"{advertise.interface} is advertised"
-                    if way
-                    else f"it has no route to {', '.join(others)}",
-                    matters="answers come back another way, where a firewall may drop them (moby/moby#17248)",
-                    fix=f"set `advertise: {way}` in the inventory, or add a route through "
-                    f"{advertise.interface}"
-                    if way
-                    else "see `ip route`",
                     host=name,
                 )
             )

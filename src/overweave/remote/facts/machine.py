@@ -1,8 +1,9 @@
-"""Facts that only preflight needs: a host's kernel, firewall, disks, clock, names and units."""
+"""Facts that only preflight needs: a host's kernel, routing, firewall, disks, clock, names and units."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 
 from overweave.core.protocols import Clock, Reader
 
@@ -16,6 +17,7 @@ from .firewall import Firewall
 from .host import HostFacts
 from .kernel import Kernel
 from .question import ask_all
+from .routing import Flow, RouteLookups, Routing
 from .systemd import Service
 
 
@@ -29,6 +31,7 @@ class Machine:
     clock: Reading | None
     names: Names
     services: tuple[Service, ...]
+    routing: Routing = field(default_factory=Routing)
 
 
 def root_of(host: HostFacts) -> str:
@@ -36,12 +39,14 @@ def root_of(host: HostFacts) -> str:
     return (host.engine.root if isinstance(host.engine, Engine) else "") or "/var/lib/docker"
 
 
-def look_at_machine(reader: Reader, host: HostFacts, *, clock: Clock) -> Machine:
-    """Ask a host in one round trip. Raises `ConnectionProblem` if it can't be reached."""
+def look_at_machine(reader: Reader, host: HostFacts, *, clock: Clock, flows: Sequence[Flow] = ()) -> Machine:
+    """Ask a host in one round trip, or two if one of its ``flows`` takes an unexpected route. Raises
+    `ConnectionProblem` if it can't be reached."""
     carrying = [i.name for i in host.interfaces.all if i.addresses and not i.is_dockers]
     of_kernel = kernel.question(carrying)
     in_containerd = isinstance(host.engine, Engine) and host.engine.in_containerd
     of_disks = disks.question(root_of(host), in_containerd=in_containerd)
+    lookups = RouteLookups(flows)
     asked = clock.monotonic()
     answers = ask_all(
         reader,
@@ -51,6 +56,7 @@ def look_at_machine(reader: Reader, host: HostFacts, *, clock: Clock) -> Machine
         of_disks,
         dns.QUESTION,
         systemd.QUESTION,
+        *lookups.questions,
     )
     answered = clock.monotonic()
     return Machine(
@@ -60,4 +66,5 @@ def look_at_machine(reader: Reader, host: HostFacts, *, clock: Clock) -> Machine
         clock=clocks.parse_clock(answers[clocks.QUESTION], asked, answered),
         names=answers[dns.QUESTION],
         services=answers[systemd.QUESTION],
+        routing=lookups.routing(reader, answers),
     )

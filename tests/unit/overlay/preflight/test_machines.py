@@ -268,22 +268,6 @@ def test_room_that_is_soon_used_up():
     ]
 
 
-@pytest.mark.parametrize(
-    ("box", "findings"),
-    [
-        ({"routes": {"10.0.0.0/24": "eth0", "10.0.0.13/32": "eth1"}},
-         [("addresses.interface", "packets to host3 leave by eth1, but 10.0.0.12 of eth0 is advertised")]),
-        ({"routes": {"0.0.0.0/0": "eth1"}},
-         [("addresses.interface",
-           "packets to host1, host3 leave by eth1, but 10.0.0.12 of eth0 is advertised")]),
-        ({"routes": {"10.9.0.0/16": "eth0"}}, [("addresses.interface", "it has no route to host1, host3")]),
-        ({"routes": {"0.0.0.0/0": "eth0"}}, []),
-    ],
-)  # fmt: skip
-def test_the_way_to_the_peers(box, findings):
-    assert [(f.check, f.seen) for f in found(box=box)] == findings
-
-
 def test_the_address_that_vagrant_gives_to_all():
     box = {
         "reached_at": "10.0.2.15",

@@ -2,17 +2,16 @@
 
 from dataclasses import replace
 from datetime import UTC, datetime
-from ipaddress import IPv4Address, IPv4Interface, IPv4Network
+from ipaddress import IPv4Interface
 
 import pytest
 from tests.golden.site import Site, inventory_of
 from tests.unit.overlay.preflight.test_nodes import SWARM, begun
 
 from overweave.overlay.preflight.needed_ports import listens
-from overweave.overlay.preflight.sources import of_frames
 from overweave.overlay.swarm_mode.deploy import deployment
 from overweave.overlay.swarm_mode.endpoints import routers
-from overweave.remote.facts.interfaces import Interface, Route
+from overweave.remote.facts.interfaces import Interface
 from overweave.remote.facts.swarm.certificate import NodeCertificate
 from overweave.remote.steps import JoinSwarm
 
@@ -35,9 +34,9 @@ def with_member(facts, **changes):
     return with_host(facts, "host1", engine=replace(engine, member=replace(engine.member, **changes)))
 
 
-def with_second_card(facts, number, *routes):
+def with_second_card(facts, number):
     old, card = facts.hosts[f"host{number}"].interfaces, (IPv4Interface(f"10.7.0.{number}/24"),)
-    new = replace(old, all=(*old.all, Interface("eth1", 1500, card)), routes=(*old.routes, *routes))
+    new = replace(old, all=(*old.all, Interface("eth1", 1500, card)))
     return with_host(facts, f"host{number}", interfaces=new)
 
 
@@ -61,14 +60,3 @@ def test_a_host_joins_both_networks_of_a_swarm_that_has_two(facts):
 def test_a_public_address_that_a_node_lacks_is_its_routers_and_a_private_one_is_lost(facts):
     assert routers(with_member(facts, address="192.88.99.1")) == {"host1": "192.88.99.1"}
     assert routers(with_member(facts, address="10.0.0.99")) == routers(facts) == {}
-
-
-def test_only_the_route_that_is_taken_decides_the_source(facts):
-    def through_second_card(destination):
-        route = Route(IPv4Network(destination), "eth1", True, IPv4Address("10.7.0.254"))
-        return of_frames(with_second_card(facts, 2, route))
-
-    assert through_second_card("0.0.0.0/0") == []
-    (finding,) = through_second_card("10.0.0.8/29")
-    assert finding.seen == "it sends to host1 from 10.7.0.2, and is known by 10.0.0.12"
-    assert "in 10.0.0.11; do ip route replace $to via 10.7.0.254 dev eth1 src 10.0.0.12;" in finding.fix
