@@ -13,7 +13,7 @@ from overweave.overlay.preflight import (
     identity,
     kernel,
     resources,
-    sources,
+    routes,
     swarm,
     swarm_nodes,
     tunnel,
@@ -28,7 +28,7 @@ from .places import Places
 OF_ALL: tuple[Check, ...] = (
     identity.host_names,
     addresses.nat,
-    sources.of_frames,
+    routes.findings,
     advisories.engines,
     kernel.links,
     kernel.encryption,
