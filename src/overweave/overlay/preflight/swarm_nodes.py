@@ -92,7 +92,7 @@ def has_ingress(facts: FleetFacts) -> bool:
 
 def known_by(facts: FleetFacts) -> list[Finding]:
     """Hosts that their swarm knows by an address that leads nowhere: loopback, one that they used to have,
-    or that of the host of which they are a clone."""
+    that of the host of which they are a clone, or one of the wrong family."""
     if len(facts.fleet.hosts) < 2:
         return []
     findings, copies = [], clones(facts)
@@ -135,14 +135,14 @@ def known_by(facts: FleetFacts) -> list[Finding]:
                         host=name,
                     )
                 )
-    return findings
+    return findings + _families(facts)
 
 
-def families(facts: FleetFacts) -> list[Finding]:
+def _families(facts: FleetFacts) -> list[Finding]:
     """Hosts whose containers reach no others because of the family of an address: a VXLAN device has FDB
     entries of one family only, and old engines make it for IPv4."""
     vteps = {name: a.address for name, a in addresses(facts)[0].items()}
-    if len(facts.fleet.hosts) < 2 or not any(map(is_ipv6, vteps.values())):
+    if not any(map(is_ipv6, vteps.values())):
         return []
     nodes = [facts.hosts[name].advertised for name in vteps]
     over_ipv6 = is_ipv6(family_of_swarm([node for node in nodes if node] or vteps.values()))
