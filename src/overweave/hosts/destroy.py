@@ -31,7 +31,7 @@ from overweave.remote.facts import networks
 from overweave.remote.facts.docker_unit import DROP_IN, DROP_IN_FOLDER, FORMER_DROP_IN, STORE_FLAG
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.parsing import ipv4
+from overweave.remote.facts.parsing import ip
 from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
 from overweave.remote.steps import Plan, some
 
@@ -88,9 +88,9 @@ def absent(facts: FleetFacts) -> dict[str, int]:
     else:
         engines = (node.rpartition(":")[0] for node in (facts.store.nodes if facts.store else ()))
         known = dict.fromkeys((*engines, *(a for host in hosts for a in servers_known_to(host))), GOSSIP_PORT)
-    own = {str(a.ip) for host in hosts for interface in host.interfaces.all for a in interface.addresses}
+    own = {str(a.ip) for host in hosts for i in host.interfaces.all for a in (*i.addresses, *i.addresses6)}
     own |= {address for host in hosts for address in (host.advertised, member_of(host).address)}
-    return {address: known[address] for address in sorted(known.keys() - own) if ipv4(address)}
+    return {address: known[address] for address in sorted(known.keys() - own) if ip(address)}
 
 
 def if_gone(network: str, dead: Sequence[str], left: Sequence[str]) -> str:

@@ -16,7 +16,7 @@ from overweave.remote.apply.gossip import view
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.parsing import ipv4
+from overweave.remote.facts.parsing import ip
 from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.steps import Plan, make_plan
 
@@ -96,7 +96,7 @@ def _forget_in_swarm(
     # Managers know a host by the address that it advertises, which may differ from the one for ssh.
     listed = {node.address for node in live.facts.swarm.nodes.values()} if live.facts.swarm else set()
     reached = host.access.address if host and name not in session.fleet.names else ""
-    address = ipv4(address or (reached if reached in listed else ""))
+    address = ip(address or (reached if reached in listed else ""))
     if leave_swarm.answers(live.facts.swarm, name, address):
         live = _await_down(session, live, name, address)
     return leave_swarm.remove_dead(live, name, address)

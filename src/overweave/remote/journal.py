@@ -133,7 +133,7 @@ SIGNATURES = (
         store_is_down=True,
     ),
     Signature(
-        r"dial tcp ([0-9.]+:2377): (?:i/o timeout|connect: (?:connection (?:refused|timed out)|no route))",
+        r"dial tcp (\S+:2377): (?:i/o timeout|connect: (?:connection (?:refused|timed out)|no route))",
         "the engine does not reach the swarm's manager at {0}",
         "does the manager run? `fab status` says so. If it does, open that port from this host",
         over=LATELY,

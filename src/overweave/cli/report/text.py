@@ -31,7 +31,7 @@ from .terminal import width as width
 
 MOST_SECTIONS = 10
 """The most hosts whose different steps are shown."""
-ADDRESS = re.compile(r"\d{1,3}(?:\.\d{1,3}){3}")
+ADDRESS = re.compile(r"\d{1,3}(?:\.\d{1,3}){3}|[0-9a-f]{1,4}(?::[0-9a-f]{0,4}){2,7}")
 
 
 def plan(result: Plan, order: Sequence[str]) -> RenderableType:

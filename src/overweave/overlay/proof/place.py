@@ -110,7 +110,7 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
         network=fleet.network.name,
         network_id=network_fact.id,
         mtu=container_mtu(network_fact),
-        underlay_mtu=underlay_mtu(network_fact),
+        underlay_mtu=underlay_mtu(network_fact, (a.address for a in advertise.values())),
         vteps={name: a.address for name, a in advertise.items()} | routers(facts),
         closed=closed,
         image=fleet.images.probe,

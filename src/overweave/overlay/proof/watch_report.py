@@ -82,10 +82,11 @@ def _frame(fields: Mapping[str, str | None]) -> str:
 
 
 _ADDRESS = r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}"
+_HOST = r"[0-9a-f.:]{2,45}"
 _SENT = re.compile(r"([0-9]{1,12}) ([0-9]{1,12})")
-_GOSSIP = re.compile(rf"(?P<host>{_ADDRESS}) gossip (?P<message>[0-9]{{1,2}})")
+_GOSSIP = re.compile(rf"(?P<host>{_HOST}) gossip (?P<message>[0-9]{{1,2}})")
 _VXLAN = re.compile(
-    rf"(?P<host>{_ADDRESS}) vxlan (?P<vni>[0-9]{{1,8}}) (?:"
+    rf"(?P<host>{_HOST}) vxlan (?P<vni>[0-9]{{1,8}}) (?:"
     rf"ip (?P<source>{_ADDRESS}) (?P<target>{_ADDRESS}) (?P<protocol>[0-9]{{1,3}}) (?P<port>[0-9]{{1,5}})"
     rf"|arp (?P<asks>{_ADDRESS}) (?P<whose>{_ADDRESS})"
     r"|type (?P<type>[0-9a-f]{4}))"

@@ -48,7 +48,7 @@ def _keeping(hosts: Mapping[str, HostFacts], inside: IPv4Network | None) -> set[
                 keeping.add(name)
         elif not is_in_overlay(host):
             new.append(name)
-        elif not (inside and host.advertised and IPv4Address(host.advertised) in inside):
+        elif not (inside and ipv4(host.advertised) and IPv4Address(host.advertised) in inside):
             keeping.add(name)
     kept = [IPv4Address(address) for name in keeping if (address := kept_address(hosts[name]))]
     return keeping | {name for name in new if keeping and _is_beside(hosts[name], kept)}
@@ -66,7 +66,7 @@ def is_in_overlay(host: HostFacts) -> bool:
 
 def kept_address(host: HostFacts) -> str:
     """The address outside of the tunnel by which the overlay knows a host now; "" for none."""
-    return host.tunnel.settings.keeps if host.tunnel.settings else host.advertised
+    return host.tunnel.settings.keeps if host.tunnel.settings else ipv4(host.advertised)
 
 
 def _is_beside(host: HostFacts, others: Collection[IPv4Address]) -> bool:
