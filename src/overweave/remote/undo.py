@@ -15,11 +15,12 @@ from typing import Any, assert_never
 from overweave.core.command import Change, change_script
 from overweave.core.model import CONTAINER
 from overweave.core.render import render, script
+from overweave.remote import packages
 from overweave.remote.facts.before import FOLDER as STATE_FOLDER
 from overweave.remote.facts.before import PATH as RECORD_PATH
 from overweave.remote.facts.store.service import UNIT as STORE
 from overweave.remote.facts.store.service import UNIT_FILE
-from overweave.remote.facts.tunnel import CLOSED, GUARD, PACKAGES, PEERS, PRIVATE_KEY, ROUTER
+from overweave.remote.facts.tunnel import CLOSED, GUARD, PEERS, PRIVATE_KEY, ROUTER
 from overweave.remote.facts.tunnel import FOLDER as TUNNEL_FOLDER
 from overweave.remote.facts.tunnel import UNIT as TUNNEL
 from overweave.remote.stores import consul
@@ -217,7 +218,8 @@ def note_of(step: Step, *, swarm_is_new: bool = False) -> Note | None:
         case InstallUnit():
             return Note("file", _write_back(step.previous) + "true\n")
         case InstallPackages():
-            return Note("last", _run("packages.sh", "remove", PACKAGES, step.manager))
+            removal = change_script(*packages.command("undo", step.manager, step.packages))
+            return Note("last", f"{removal.shell()}\n")
         case InstallTunnel(previous=previous) if not previous:
             return Note("last", _run("tunnel-remove.sh", TUNNEL, TUNNEL_FOLDER))
         case ClosePorts(previous=()):

@@ -17,6 +17,7 @@ from . import (
     forwarding,
     gossip,
     networks,
+    packages,
     store_access,
     store_keys,
     store_program,
@@ -38,8 +39,8 @@ ACTIONS = (
     .on(steps.InstallUnit, files.change_files)
     .on(steps.RemoveUnit, files.change_files)
     .on(steps.TuneLink, tuning.tune_link)
-    .on(steps.InstallPackages, tunnel.install_packages)
-    .on(steps.RemovePackages, tunnel.remove_packages)
+    .on(steps.InstallPackages, packages.install_packages)
+    .on(steps.RemovePackages, packages.remove_packages)
     .on(steps.InstallTunnel, tunnel.install_tunnel)
     .on(steps.RemoveTunnel, tunnel.remove_tunnel)
     .on(steps.ClosePorts, tunnel.close_ports)

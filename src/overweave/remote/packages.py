@@ -1,0 +1,90 @@
+"""Tries, installs and removes packages with a host's own package manager, and waits for its lock."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from overweave.core.command import Query, Result, change_script, query_file
+from overweave.core.errors import CommandFailed, DeadlineExceeded
+from overweave.core.printable import one_line
+from overweave.core.protocols import Clock, Progress, Reader, Writer
+from overweave.core.render import script
+from overweave.core.waiting import wait_until
+
+from .facts.before import FOLDER
+
+LIST = f"{FOLDER}/packages"
+"""The packages that Overweave has installed on the host. packages-own.sh describes the format."""
+OWN = query_file(script("packages-own.sh") + 'own "$1" | cut -d : -f 1', LIST)
+LOCK_SECONDS = 600
+TRY_SECONDS = 50
+"""Less than a host may take for a question."""
+LOCKED, TIMED_OUT = 75, 124
+
+
+def command(action: str, manager: str, packages: Sequence[str] = ()) -> tuple[str, ...]:
+    """The text of the script, then its arguments."""
+    return (script("packages-own.sh") + script("packages.sh"), action, LIST, manager, *packages)
+
+
+def why_uninstallable(
+    reader: Reader, manager: str, packages: Sequence[str], clock: Clock, progress: Progress
+) -> str:
+    """Why the package manager does not get the packages; "" if it does."""
+    text, *arguments = command("try", manager, packages)
+    trial = Query(("timeout", str(TRY_SECONDS), "sh", "-c", text, "sh", *arguments))
+    try:
+        result = _when_unlocked(lambda: reader.ask(trial)[0], reader.host.name, clock, progress)
+    except DeadlineExceeded as e:
+        return e.message
+    if result.status == TIMED_OUT:
+        return f"{manager} has not fetched them within {TRY_SECONDS} s"
+    return "" if result.ok else _last_line(result) or "its package manager fails without a word"
+
+
+def change(
+    writer: Writer, action: str, manager: str, packages: Sequence[str], clock: Clock, progress: Progress
+) -> None:
+    """``action`` is install or remove. Raises `CommandFailed`, or `DeadlineExceeded` if the lock stays
+    taken."""
+    host, wanted = writer.host.name, change_script(*command(action, manager, packages))
+
+    def attempt() -> Result:
+        try:
+            return writer.do(wanted)
+        except CommandFailed as e:
+            if e.status != LOCKED:
+                shown = " ".join((manager, action, *packages))
+                raise CommandFailed(shown, e.status, e.output, host=host) from e
+            return Result(wanted, LOCKED, e.output, "")
+
+    for line in _when_unlocked(attempt, host, clock, progress).stdout.splitlines():
+        progress(host, one_line(line, 200))
+
+
+def _when_unlocked(attempt: Callable[[], Result], host: str, clock: Clock, progress: Progress) -> Result:
+    holder = ""
+
+    def unless_locked() -> Result | None:
+        nonlocal holder
+        result = attempt()
+        if result.status != LOCKED:
+            return result
+        if holder != (holder := _last_line(result)):
+            progress(host, f"waiting for the package lock, which is held by {holder}")
+        return None
+
+    try:
+        return wait_until(
+            unless_locked, what="the package lock", seconds=LOCK_SECONDS, clock=clock, interval=0.5, longest=3
+        )
+    except DeadlineExceeded as e:
+        raise DeadlineExceeded(
+            f"after {LOCK_SECONDS // 60} minutes, the package lock is still held by {holder}",
+            host=host,
+            hint="when the lock is free, run the same command again",
+        ) from e
+
+
+def _last_line(result: Result) -> str:
+    return one_line(result.output.rpartition("\n")[2], 300)
