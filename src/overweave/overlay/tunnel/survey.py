@@ -9,8 +9,6 @@ from ipaddress import IPv4Address
 
 from overweave.core.command import query_script
 from overweave.core.parallel import each
-from overweave.core.printable import one_line
-from overweave.core.render import script
 from overweave.overlay.addresses import underlay_addresses, vxlan_port
 from overweave.overlay.preflight.needed_ports import listens
 from overweave.overlay.session import Session
@@ -19,7 +17,7 @@ from overweave.remote.facts.between.paths import Listen, PairFacts
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.survey import Survey
-from overweave.remote.facts.tunnel import PACKAGES
+from overweave.remote.packages import why_uninstallable
 
 from .connections import Pair, endpoint
 from .phases import missing_packages
@@ -134,10 +132,8 @@ def _try_packages(session: Session, facts: FleetFacts) -> dict[str, str]:
     wanted = {n: packages for n, t in tools.items() if t.manager and (packages := missing_packages(t))}
 
     def try_on(name: str) -> str:
-        words = ("try", PACKAGES, tools[name].manager, *wanted[name])
-        (result,) = session.hosts[name].ask(query_script(script("packages.sh"), *words))
-        last = (result.output.splitlines() or ["its package manager fails without a word"])[-1]
-        return "" if result.ok else one_line(last, 300)
+        host, manager = session.hosts[name], tools[name].manager
+        return why_uninstallable(host, manager, wanted[name], session.clock, session.progress)
 
     reasons = each(wanted, try_on, cancel=session.cancel).all()
     return {name: why for name, why in reasons.items() if why}

@@ -9,14 +9,11 @@ from overweave.remote.facts.tunnel import (
     FOLDER,
     GUARD,
     INTERFACE,
-    PACKAGES,
     UNIT,
 )
 from overweave.remote.steps import (
     ClosePorts,
-    InstallPackages,
     InstallTunnel,
-    RemovePackages,
     RemoveTunnel,
 )
 
@@ -36,15 +33,6 @@ shift 3
 [ $# -gt 0 ] || { rm -f "$file"; exec sh "$guard" down; }
 echo "$@" > "$file.new" && mv "$file.new" "$file" && exec sh "$guard" up "$interface" "$@"
 """
-
-
-def install_packages(step: InstallPackages, world: World) -> None:
-    words = ("install", PACKAGES, step.manager, *step.packages)
-    world.writers[step.host].do(change_script(script("packages.sh"), *words))
-
-
-def remove_packages(step: RemovePackages, world: World) -> None:
-    world.writers[step.host].do(change_script(script("packages.sh"), "remove", PACKAGES, step.manager))
 
 
 def install_tunnel(step: InstallTunnel, world: World) -> None:

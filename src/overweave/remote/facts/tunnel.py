@@ -10,8 +10,8 @@ from ipaddress import IPv4Address, IPv4Network
 
 from overweave.core.command import Result, query_file, query_script
 from overweave.core.printable import one_line
+from overweave.remote.packages import OWN as OWN_PACKAGES
 
-from .before import FOLDER as STATE_FOLDER
 from .boot_unit import file_queries, files_there
 from .parsing import ipv4, number, properties
 from .question import Question
@@ -33,8 +33,6 @@ CLOSED = f"{FOLDER}/closed"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 FILES = (SCRIPT, GUARD, ROUTER, CONFIG, UNIT_FILE)
 """The files that a deployment knows beforehand. Those of the keys come from the hosts."""
-PACKAGES = f"{STATE_FOLDER}/packages"
-"""The packages that Overweave has installed on the host, one a line."""
 SESSION_SECONDS = 180
 """WireGuard drops a session of this age. Hosts that talk make a new one every two minutes."""
 MANAGERS = ("apt-get", "dnf", "yum", "zypper", "pacman")
@@ -74,7 +72,8 @@ QUERIES = (
     query_file(_CLOSED, CLOSED),
     query_file(_ROUTED, ROUTES, ROUTER),
     query_file("date +%s", UNIT_FILE),
-    *file_queries((PACKAGES, PEERS, ROUTES, *FILES)),
+    OWN_PACKAGES,
+    *file_queries((PEERS, ROUTES, *FILES)),
 )
 
 
