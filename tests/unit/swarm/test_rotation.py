@@ -81,11 +81,11 @@ def test_without_a_leader_nothing_is_changed(make, site):
         "the swarm has no leader: it can't be changed\n"
         "  -> `fab doctor` shows what is wrong with the managers"
     )
-    assert refused(make, site, replace(site.facts(), swarm=None)) == message
+    assert refused(make, site, replace(site.facts(), swarm=None)).startswith("none of the hosts given is a")
     facts = seen(site, nodes={"n1": {"leader": False}})
     assert refused(make, site, facts) == message
 
 
 def test_a_fleet_of_workers_has_nobody_to_ask():
     site = Site(inventory_of(2, backend="swarm", store={}))
-    assert refused(join_tokens, site, site.facts()).startswith("the swarm has no leader")
+    assert refused(join_tokens, site, site.facts()).startswith("none of the hosts given is a")

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from ipaddress import IPv4Address, IPv4Network, collapse_addresses
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from ipaddress import IPv4Address
 
 from overweave.core.findings import Finding, warning
 from overweave.overlay.addresses import Advertise, addresses
@@ -12,14 +12,14 @@ from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import ipv4
 from overweave.remote.firewall.judge import drops
+from overweave.remote.firewall.remedy import STRANGERS, closing, listed
 from overweave.remote.firewall.rules import Packet
 from overweave.remote.steps import some
 
 from .needed_ports import Need, needs_by_host, of_vxlan
 
-STRANGER = IPv4Address("198.51.100.1")
-"""An address on the Internet that no host has."""
 MATTERS = "whoever sends VXLAN there can put packets into the overlay (GHSA-vwm3-crmr-xfxw)"
+IN_WORDS = "accept these ports only from the fleet's addresses, and drop them from all others"
 LISTED = 16
 """How many addresses a rule may list."""
 
@@ -43,7 +43,7 @@ def ports(facts: FleetFacts) -> list[Finding]:
             "firewall.exposed",
             f"{', '.join(map(str, ports_of_all))} can be reached from the Internet on " + some(exposed),
             matters=MATTERS,
-            fix=f"on every host: {_rules(facts, ports_of_all)}",
+            fix=_fix(facts, ports_of_all, exposed),
         )
     ]
 
@@ -72,28 +72,22 @@ def _exposed(
             # The kernel receives VXLAN at all addresses, the programs only at the advertised one.
             advertised = name in advertise and advertise[name].address == str(address.ip)
             for port in (of_vxlan(facts), *(of_programs if advertised else ())):
-                packet = Packet(port.protocol, STRANGER, address.ip, port.number, interface.name)
+                packet = Packet(port.protocol, STRANGERS["ip"], address.ip, port.number, interface.name)
                 if not any(drops(firewall.tables, packet)):
                     yield port
 
 
-def _rules(facts: FleetFacts, open_ports: Sequence[Port]) -> str:
-    """Commands that let only the fleet in, beside any firewall: what one table drops, no other accepts."""
+def _fix(facts: FleetFacts, open_ports: Sequence[Port], hosts: Iterable[str]) -> str:
+    """The commands that let only the fleet in, each with the hosts whose firewall it fits."""
     own = [a.address for plane in (addresses(facts)[0], control_addresses(facts)) for a in plane.values()]
-    others = [ipv4(node.address) for node in facts.swarm.nodes.values()] if facts.swarm else []
-    networks = collapse_addresses(IPv4Network(address) for address in (*own, *others) if address)
-    fleet = [str(n.network_address) if n.prefixlen == 32 else str(n) for n in networks]
-    if len(fleet) > LISTED:
-        return "accept these ports only from the fleet's addresses, and drop them from all others"
-    by_protocol: Mapping[str, list[str]] = {
-        protocol: [str(port.number) for port in open_ports if port.protocol == protocol]
-        for protocol in dict.fromkeys(port.protocol for port in open_ports)
-    }
-    commands = []
-    for protocol, numbers in by_protocol.items():
-        packets = f"-p {protocol} -m multiport --dports {','.join(numbers)}"
-        commands += [
-            f"iptables -I INPUT ! -i lo {packets} -j DROP",
-            f"iptables -I INPUT -s {','.join(fleet)} {packets} -j ACCEPT",
-        ]
-    return f"`{' && '.join(commands)}`, and save the rules"
+    others = [node.address for node in facts.swarm.nodes.values()] if facts.swarm else []
+    fleet = listed([IPv4Address(address) for address in (*own, *others) if ipv4(address)])
+    ports = [(port.protocol, port.number) for port in open_ports]
+    by_fix: dict[str, list[str]] = {}
+    for name in hosts:
+        command = closing(facts.machines[name].firewall, ports, fleet) if 0 < len(fleet) <= LISTED else ""
+        by_fix.setdefault(f"`{command}`" if command else IN_WORDS, []).append(name)
+    return "; ".join(
+        f"on {'every host' if len(names) == len(facts.fleet.names) else ', '.join(names)}: {fix}"
+        for fix, names in by_fix.items()
+    )

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from ipaddress import IPv4Address, IPv4Interface
+from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 
 from overweave.core.findings import Finding, Severity, note, warning
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import Advertise, addresses
-from overweave.overlay.swarm_mode.endpoints import control_addresses
+from overweave.overlay.swarm_mode.endpoints import control_addresses, routers
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -17,9 +17,10 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.tunnel import INTERFACE
 from overweave.remote.firewall.judge import Dropped, address_ranges, drops
 from overweave.remote.firewall.remedy import culprit, remedy
-from overweave.remote.firewall.rules import Act, Packet, Tool
+from overweave.remote.firewall.rules import Act, Address, Packet, Tool
 
 from .engine_settings import writes_no_rules
+from .firewall_relay import relays
 from .firewall_tunnel import tunnel_port as tunnel_port
 from .needed_ports import GOSSIP, needs_by_host, of_vxlan
 from .samples import Samples
@@ -33,6 +34,8 @@ def rules(facts: FleetFacts) -> list[Finding]:
     by_host: dict[str, list[Finding]] = {}
     for verdict in _judge_rules(facts):
         by_host.setdefault(verdict.host, []).append(_as_finding(facts, verdict, of_vxlan(facts)))
+    for finding in relays(facts):
+        by_host.setdefault(finding.host, []).append(finding)
     for name, machine in facts.machines.items():
         if machine.firewall.problem:
             findings = by_host.setdefault(name, [])
@@ -45,75 +48,80 @@ def rules(facts: FleetFacts) -> list[Finding]:
 def explained(facts: FleetFacts) -> frozenset[tuple[str, str, Port]]:
     """Sender, receiver and port of all packets that a rule certainly drops. The finding about the rule covers
     them, so measurements of them need no finding of their own."""
-    name_of = {own.address: name for advertise, _ in _planes(facts) for name, own in advertise.items()}
     return frozenset(
-        (name_of[str(p.source)], name_of[str(p.destination)], _port_of(p))
+        (*((verdict.host, peer) if verdict.outgoing else (peer, verdict.host)), _port_of(packet))
         for verdict in _judge_rules(facts)
         if verdict.certain
-        for p in verdict.packets
+        for packet, peer in verdict.packets.items()
     )
 
 
 @dataclass(frozen=True)
 class _Verdict:
-    """What a rule of a host drops, or may drop. ``peers`` are the other ends of the packets."""
+    """What a rule of a host drops, or may drop. ``packets`` has the host at the other end of each."""
 
     host: str
     dropped: Dropped
-    packets: tuple[Packet, ...]
-    peers: tuple[str, ...]
+    packets: Mapping[Packet, str]
     certain: bool
     outgoing: bool
-    own: IPv4Interface
+    own: IPv4Interface | IPv6Interface
 
 
-def _planes(facts: FleetFacts) -> list[tuple[dict[str, Advertise], dict[str, list[Port]]]]:
-    """The hosts' addresses, and their vital ports there: twice if VXLAN has addresses of its own."""
-    data, control, frames = addresses(facts)[0], control_addresses(facts), of_vxlan(facts)
+@dataclass(frozen=True)
+class _Plane:
+    """The hosts' addresses, the ``routers`` at which others know some of them, and their vital ports."""
+
+    advertise: Mapping[str, Advertise]
+    routers: Mapping[str, str]
+    ports: Mapping[str, list[Port]]
+
+    def seen_as(self, name: str) -> Address:
+        return ip_address(self.routers.get(name, self.advertise[name].address))
+
+
+def _planes(facts: FleetFacts) -> list[_Plane]:
+    """Two if VXLAN has addresses of its own."""
+    data = (addresses(facts)[0], routers(facts))
+    control, frames = (control_addresses(facts), routers(facts, control=True)), of_vxlan(facts)
     vital = {name: [n.port for n in needs if n.vital] for name, needs in needs_by_host(facts).items()}
     if data == control:
-        return [(data, {name: [frames, *ports] for name, ports in vital.items()})]
-    return [(data, {name: [frames] for name in vital}), (control, vital)]
+        return [_Plane(*data, {name: [frames, *ports] for name, ports in vital.items()})]
+    return [_Plane(*data, {name: [frames] for name in vital}), _Plane(*control, vital)]
 
 
 def _judge_rules(facts: FleetFacts) -> Iterator[_Verdict]:
-    for advertise, ports in _planes(facts):
-        yield from _judge_plane(facts, advertise, ports)
+    for plane in _planes(facts):
+        yield from _judge_plane(facts, plane)
 
 
-def _judge_plane(
-    facts: FleetFacts, advertise: dict[str, Advertise], ports: dict[str, list[Port]]
-) -> Iterator[_Verdict]:
-    name_of = {own_address.address: other for other, own_address in advertise.items()}
-    fleet, frames, samples = facts.fleet, of_vxlan(facts), Samples(advertise)
+def _judge_plane(facts: FleetFacts, plane: _Plane) -> Iterator[_Verdict]:
+    fleet, frames, samples = facts.fleet, of_vxlan(facts), Samples(plane.advertise)
     for name, machine in facts.machines.items():
-        if name not in advertise:
+        if name not in plane.advertise:
             continue
-        own = _interface(facts.hosts[name], advertise[name].address)
+        own = own_address(facts.hosts[name], plane.advertise[name].address)
         tables = machine.firewall.tables
-        few = {*samples.peers(name, address_ranges(tables)), *fleet.servers, *fleet.managers}
+        few = {*samples.peers(name, address_ranges(tables)), *fleet.servers, *fleet.managers, *plane.routers}
         for outgoing in (False, True):
-            tried = _needed(fleet, name, few, advertise, ports, outgoing=outgoing)
-            if not any(any(drops(tables, packet)) for packet in tried):
+            tried = _needed(fleet, name, few, plane, outgoing=outgoing)
+            if not any(any(drops(tables, packet)) for packet, _ in tried):
                 continue
-            by_rule: dict[tuple[object, ...], tuple[Dropped, list[Packet]]] = {}
-            for packet in _needed(fleet, name, fleet.names, advertise, ports, outgoing=outgoing):
+            by_rule: dict[tuple[object, ...], tuple[Dropped, dict[Packet, str]]] = {}
+            for packet, peer in _needed(fleet, name, fleet.names, plane, outgoing=outgoing):
                 for dropped in drops(tables, packet):
                     table = dropped.table
                     text = dropped.rule.text if dropped.rule else ""
                     key = (table.tool, table.family, table.name, dropped.chain.name, text, dropped.certain)
-                    by_rule.setdefault(key, (dropped, []))[1].append(packet)
+                    by_rule.setdefault(key, (dropped, {}))[1][packet] = peer
             for dropped, packets in by_rule.values():
                 # If such a packet arrived, no rule drops it: the rule was misunderstood.
-                lost = [
-                    p
-                    for p in packets
-                    if not _arrived(facts, name_of[str(p.source)], name_of[str(p.destination)], p, frames)
-                ]
-                shown = tuple(lost or packets)
-                ends = [str(p.destination if outgoing else p.source) for p in shown]
-                peers = tuple(dict.fromkeys(name_of[end] for end in ends))
-                yield _Verdict(name, dropped, shown, peers, dropped.certain and bool(lost), outgoing, own)
+                lost = {
+                    packet: peer
+                    for packet, peer in packets.items()
+                    if not _arrived(facts, (name, peer) if outgoing else (peer, name), packet, frames)
+                }
+                yield _Verdict(name, dropped, lost or packets, dropped.certain and bool(lost), outgoing, own)
 
 
 def _as_finding(facts: FleetFacts, verdict: _Verdict, frames: Port) -> Finding:
@@ -122,21 +130,21 @@ def _as_finding(facts: FleetFacts, verdict: _Verdict, frames: Port) -> Finding:
         "firewall.output" if verdict.outgoing else "firewall.input",
         Severity.ERROR if verdict.certain else Severity.NOTE,
         f"{culprit(verdict.dropped)} {'drops' if verdict.certain else 'may drop'} {ports} "
-        f"{'to' if verdict.outgoing else 'from'} {', '.join(verdict.peers)}",
+        f"{'to' if verdict.outgoing else 'from'} {', '.join(dict.fromkeys(verdict.packets.values()))}",
         _matters(verdict.packets, frames),
         remedy(
             verdict.dropped,
-            verdict.packets,
+            list(verdict.packets),
             own=verdict.own,
-            tool=facts.machines[verdict.host].firewall.tool,
+            firewall=facts.machines[verdict.host].firewall,
         ),
         verdict.host,
     )
 
 
-def _arrived(facts: FleetFacts, sender: str, receiver: str, packet: Packet, frames: Port) -> bool:
+def _arrived(facts: FleetFacts, direction: tuple[str, str], packet: Packet, frames: Port) -> bool:
     """Whether such a packet arrived when the paths between the hosts were measured."""
-    path = facts.pairs.paths.get((sender, receiver)) if facts.pairs else None
+    path = facts.pairs.paths.get(direction) if facts.pairs else None
     if path is None:
         return False
     if _port_of(packet) == frames:
@@ -148,33 +156,29 @@ def _port_of(packet: Packet) -> Port:
     return Port(packet.protocol, packet.port)
 
 
-def _interface(host: HostFacts, address: str) -> IPv4Interface:
+def own_address(host: HostFacts, address: str) -> IPv4Interface | IPv6Interface:
+    """One of a host's addresses, with its network."""
     owned = (a for i in host.interfaces.all for a in i.addresses if str(a.ip) == address)
-    return next(owned, IPv4Interface(address))
+    return next(owned, ip_interface(address))
 
 
 def _needed(
-    fleet: Fleet,
-    name: str,
-    others: Iterable[str],
-    advertise: dict[str, Advertise],
-    ports: dict[str, list[Port]],
-    *,
-    outgoing: bool,
-) -> Iterator[Packet]:
-    """The first packet of each connection between a host and the others."""
-    own = IPv4Address(advertise[name].address)
-    interface = INTERFACE if fleet.tunnel else advertise[name].interface
+    fleet: Fleet, name: str, others: Iterable[str], plane: _Plane, *, outgoing: bool
+) -> Iterator[tuple[Packet, str]]:
+    """The first packet of each connection between a host and the others, with the other host."""
+    own = ip_address(plane.advertise[name].address)
+    # Also where a host keeps its own address in the tunnel.
+    interface = INTERFACE if fleet.tunnel else plane.advertise[name].interface
     for other in others:
-        if other == name or other not in advertise:
+        if other == name or other not in plane.advertise:
             continue
-        peer = IPv4Address(advertise[other].address)
-        for port in ports[other if outgoing else name]:
+        peer = plane.seen_as(other)
+        for port in plane.ports[other if outgoing else name] if peer.version == own.version else ():
             ends = (own, peer) if outgoing else (peer, own)
-            yield Packet(port.protocol, *ends, port.number, interface, outgoing)
+            yield Packet(port.protocol, *ends, port.number, interface, outgoing), other
 
 
-def _matters(packets: Sequence[Packet], frames: Port) -> str:
+def _matters(packets: Iterable[Packet], frames: Port) -> str:
     ports = {_port_of(p) for p in packets}
     if frames in ports:
         return "names would resolve and nothing would answer (moby/moby#29979, moby/moby#33416)"
@@ -186,7 +190,9 @@ def _matters(packets: Sequence[Packet], frames: Port) -> str:
 def flavours(facts: FleetFacts) -> list[Finding]:
     findings = []
     for name, machine in facts.machines.items():
-        tables = [t for t in machine.firewall.tables if t.tool is not Tool.NFT and t.rules]
+        tables = [
+            t for t in machine.firewall.tables if t.tool is not Tool.NFT and t.family == "ip" and t.rules
+        ]
         tools = {t.tool for t in tables}
         if len(tools) > 1:
             plain = machine.firewall.tool
@@ -211,7 +217,11 @@ def engine_chains(facts: FleetFacts) -> list[Finding]:
         host = facts.hosts[name]
         if not (isinstance(host.engine, Engine) and host.engine.running):
             continue
-        filters = [t for t in machine.firewall.tables if t.name == "filter" and t.tool is not Tool.NFT]
+        filters = [
+            t
+            for t in machine.firewall.tables
+            if (t.family, t.name) == ("ip", "filter") and t.tool is not Tool.NFT
+        ]
         has_chains = any(
             rule.target.startswith("DOCKER")
             for table in filters

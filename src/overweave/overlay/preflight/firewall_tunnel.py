@@ -8,16 +8,16 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Address
 
 from overweave.core.findings import Finding, error, warning
 from overweave.overlay.addresses import Advertise, underlay_addresses
-from overweave.overlay.tunnel.connections import Pair, connections
+from overweave.overlay.tunnel.connections import Connections, Pair, connections
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import ipv4, number
 from overweave.remote.firewall.judge import Dropped, address_ranges, drops
-from overweave.remote.firewall.remedy import culprit, remedy
+from overweave.remote.firewall.remedy import culprit, joined, remedy
 from overweave.remote.firewall.rules import Packet
 from overweave.remote.steps import some
 
@@ -78,13 +78,13 @@ def _as_finding(facts: FleetFacts, name: str, losses: list[_Loss], *, cut: bool)
             f"{rule} drops the tunnel's udp {ports} {'to' if packets[0].outgoing else 'from'} {peers}"
         )
         # WireGuard answers only its peers, and their addresses may change.
-        fixes.append(remedy(lost[0].dropped, packets, own=None, tool=facts.machines[name].firewall.tool))
+        fixes.append(remedy(lost[0].dropped, packets, own=None, firewall=facts.machines[name].firewall))
     matters = (
         "no packet of the overlay passes between them"
         if cut
         else "they may not find it again after a pause or a boot"
     )
-    fix = " && ".join(dict.fromkeys(fixes))
+    fix = joined(fixes)
     return (error if cut else warning)(
         "firewall.tunnel", "; ".join(seen), matters=matters, fix=fix, host=name
     )
@@ -126,17 +126,28 @@ def _judge_pairs(facts: FleetFacts) -> Iterator[tuple[Pair, list[_Loss], bool]]:
             yield (a, b), [loss for way in ways if way in begins for loss in first[way]], False
 
 
+def as_it_will_run(facts: FleetFacts) -> Connections:
+    """As the survey has it, or else as the hosts' files have it. Nothing is assumed of other hosts."""
+    if facts.survey:
+        return connections(facts)
+    names = {host.tunnel.key: name for name, host in facts.hosts.items() if host.tunnel.key}
+    return Connections(
+        {
+            name: tuple(replace(e, host=names.get(e.key, e.host)) for e in facts.hosts[name].tunnel.entries)
+            for name in facts.fleet.names
+        }
+    )
+
+
 def _calls(facts: FleetFacts) -> tuple[dict[Pair, int], set[Pair], set[Pair]]:
     """The port at which one host calls another; the calls that keep a connection open; and the pairs for
     which the survey found no connection."""
-    planned = connections(facts) if facts.survey else None
-    entries = planned.entries if planned else {n: facts.hosts[n].tunnel.entries for n in facts.fleet.names}
-    names = {host.tunnel.key: name for name, host in facts.hosts.items() if host.tunnel.key}
-    calls = {(a, names.get(e.key, e.host)): e for a, its in entries.items() for e in its if e.endpoint}
+    planned = as_it_will_run(facts)
+    calls = {(a, e.host): e for a, entries in planned.entries.items() for e in entries if e.endpoint}
     return (
         {way: number(entry.endpoint.rpartition(":")[2]) or 0 for way, entry in calls.items()},
         {way for way, entry in calls.items() if entry.begins},
-        set(planned.cut_off if planned else ()),
+        set(planned.cut_off),
     )
 
 

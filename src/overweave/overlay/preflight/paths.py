@@ -190,7 +190,7 @@ def _blocked(pairs: PairFacts, group: Group, port: Port, matters: str, frames: P
         "pairs.vxlan" if port == frames else f"pairs.{port.protocol}-{port.number}",
         _where(group, f"{port}: {how}"),
         matters=matters,
-        fix=_opening_rule(pairs, group, port, "EPERM" in results),
+        fix=_where_to_open(pairs, group, port, "EPERM" in results),
         host=group.host,
         peer=group.peer,
     )
@@ -205,18 +205,18 @@ HOW = {
 }
 
 
-def _opening_rule(pairs: PairFacts, group: Group, port: Port, forbidden: bool) -> str:
-    """The rule that opens a port on a host. A firewall between hosts needs a similar one."""
-    rule = f"-p {port.protocol} --dport {port.number}"
+def _where_to_open(pairs: PairFacts, group: Group, port: Port, forbidden: bool) -> str:
+    """No rule of a host certainly drops the packets, or it would have the finding. So there is no command."""
+    where = (
+        "the sender's own firewall drops it, by a rule that could not be judged"
+        if forbidden
+        else "look at what filters between the hosts, such as a security group"
+    )
     if not group.peer:
-        at = f"on {group.host}" if group.into and group.host else "on every host"
-        chain = "OUTPUT" if forbidden else "INPUT"
-        return f"open {port} between the hosts: `iptables -I {chain} {rule} -j ACCEPT` {at}"
+        return f"open {port} {f'for {group.host}' if group.host else 'between the hosts'}: {where}"
     ends = (pairs.ends[name] for name in (group.host, group.peer))
     a, b = (end.address if port == Port("udp", pairs.vxlan) else end.control or end.address for end in ends)
-    command = f"OUTPUT {rule} -d {b}" if forbidden else f"INPUT {rule} -s {a}"
-    at = group.host if forbidden else group.peer
-    return f"open {port} from {a} to {b}: `iptables -I {command} -j ACCEPT` on {at}"
+    return f"open {port} from {a} to {b}: {where}"
 
 
 def _closed_but_unneeded(fleet: Fleet, spare: Mapping[Direction, list[Port]]) -> Finding:

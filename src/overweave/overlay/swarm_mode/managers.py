@@ -73,7 +73,12 @@ ASKED = "it was asked for"
 def manager_of(facts: FleetFacts) -> tuple[str, SwarmFacts]:
     """A host that can change the swarm, and the facts of the swarm. Raises `Refused` if there is none."""
     swarm = facts.swarm
-    if swarm is None or not swarm.leader:
+    if swarm is None:
+        raise Refused(
+            "none of the hosts given is a running manager of a swarm",
+            hint="`fab status` shows the managers: add one to -H",
+        )
+    if not swarm.leader:
         raise Refused(
             "the swarm has no leader: it can't be changed",
             hint="`fab doctor` shows what is wrong with the managers",
@@ -83,7 +88,7 @@ def manager_of(facts: FleetFacts) -> tuple[str, SwarmFacts]:
         for n in facts.fleet.names
         if (e := running_engine(facts, n)) and e.member.active and e.member.manager
     )
-    return next(reached), swarm
+    return facts.manager(facts.fleet.names) or next(reached), swarm
 
 
 def running_engine(facts: FleetFacts, name: str) -> Engine | None:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 
 from overweave.core.command import Result, query_script
 from overweave.remote.firewall import iptables, nft
 from overweave.remote.firewall.rules import Table, Tool
+from overweave.remote.firewall.saved import SAVED, Key, parse_saved
 
 from .question import Question
 
@@ -19,24 +20,25 @@ have to fit into `ssh.exchange.OUTPUT_LIMIT`."""
 # tables, and nft only if the host's tools use it.
 # A variant without a program of its own is plain iptables, or is missing.
 _SAVE = """\
-if command -v "$2" >/dev/null; then "$2"
-elif iptables -V | grep -q nf_tables; then test "$2" != iptables-nft-save || iptables-save
-else test "$2" != iptables-legacy-save || iptables-save
-fi | head -c "$1"
+save() { # iptables or ip6tables, and the variant
+  [ "$2" = nft ] || grep -qs . "/proc/net/${1%tables}_tables_names" || return 0
+  if command -v "$1-$2-save" >/dev/null; then "$1-$2-save"
+  elif iptables -V | grep -q nf_tables; then test "$2" != nft || "$1-save"
+  else test "$2" != legacy || "$1-save"
+  fi
+}
+[ "$2" = legacy ] || iptables -V | grep -q nf_tables || test -e /sys/module/nf_tables || exit 0
+{ save iptables "$2"; echo "$3"; save ip6tables "$2"; } | head -c "$1"
 """
+_IPV6 = "# The rules of ip6tables"
 _NFT = 'command -v nft >/dev/null || exit 0; nft "$2" list ruleset | head -c "$1"'
 QUERIES = (
     query_script("iptables -V"),
-    query_script(
-        "iptables -V | grep -q nf_tables || test -e /sys/module/nf_tables || exit 0\n" + _SAVE,
-        str(LIMIT),
-        "iptables-nft-save",
-    ),
-    query_script(
-        "grep -q . /proc/net/ip_tables_names || exit 0\n" + _SAVE, str(LIMIT), "iptables-legacy-save"
-    ),
+    query_script(_SAVE, str(LIMIT), "nft", _IPV6),
+    query_script(_SAVE, str(LIMIT), "legacy", _IPV6),
     query_script(_NFT, str(LIMIT), "-j"),
     query_script(_NFT, str(LIMIT), "-a"),
+    SAVED,
 )
 
 
@@ -45,24 +47,26 @@ class Firewall:
     """``tool`` is the variant behind the plain command `iptables`, which engines use. None without that
     command.
 
-    ``problem`` says why some rules could not be read, "" if all could.
+    ``problem`` says why some rules could not be read, "" if all could. ``saved`` has the chains that the
+    host restores at boot, with the file that defines each.
     """
 
     tool: Tool | None
     tables: tuple[Table, ...]
     problem: str = ""
+    saved: Mapping[Key, str] = field(default_factory=dict)
 
 
 def parse_firewall(results: Sequence[Result]) -> Firewall:
-    version, of_nft, of_legacy, as_json, listing = results
+    version, of_nft, of_legacy, as_json, listing, files = results
     tool = None
     if version.ok:
         tool = Tool.IPTABLES_NFT if "nf_tables" in version.stdout else Tool.IPTABLES_LEGACY
-    tables = [
-        *iptables.parse_iptables(of_nft.stdout, Tool.IPTABLES_NFT),
-        *iptables.parse_iptables(of_legacy.stdout, Tool.IPTABLES_LEGACY),
-    ]
-    shown = {("ip", table.name) for table in tables if table.tool is Tool.IPTABLES_NFT}
+    tables = []
+    for result, variant in ((of_nft, Tool.IPTABLES_NFT), (of_legacy, Tool.IPTABLES_LEGACY)):
+        ipv4, _, ipv6 = result.stdout.partition(f"{_IPV6}\n")
+        tables += [*iptables.parse_iptables(ipv4, variant), *iptables.parse_iptables(ipv6, variant, "ip6")]
+    shown = {(table.family, table.name) for table in tables if table.tool is Tool.IPTABLES_NFT}
     problem = ""
     if any(len(result.stdout) >= LIMIT for result in (of_nft, of_legacy, as_json)):
         problem = f"there are more than {LIMIT / 1e6:.1f} MB of rules"
@@ -74,7 +78,7 @@ def parse_firewall(results: Sequence[Result]) -> Firewall:
         tables += [table for table in natives if (table.family, table.name) not in shown]
     except nft.Unreadable as e:
         problem = problem or str(e)
-    return Firewall(tool, tuple(tables), problem)
+    return Firewall(tool, tuple(tables), problem, parse_saved(files.stdout, tool))
 
 
 QUESTION = Question(QUERIES, parse_firewall)

@@ -7,12 +7,12 @@ import re
 import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from ipaddress import AddressValueError, IPv4Address, IPv4Network, NetmaskValueError
+from ipaddress import ip_address, ip_network
 
 from .rules import ALWAYS, NEVER, UNKNOWN, Act, Chain, Condition, Rule, Span, Table, Tool, What
 
 PRIORITIES = {"raw": -300, "mangle": -150, "nat": -100, "filter": 0, "security": 50}
-PROTOCOLS = {"6": "tcp", "17": "udp", "1": "icmp"}
+PROTOCOLS = {"6": "tcp", "17": "udp", "1": "icmp", "58": "ipv6-icmp"}
 
 ACTS = {"ACCEPT": Act.ACCEPT, "DROP": Act.DROP, "REJECT": Act.DROP, "TARPIT": Act.DROP, "RETURN": Act.RETURN}
 HARMLESS = {
@@ -29,7 +29,7 @@ WITHOUT_MEANING = frozenset(
 SYN_OUT_OF = frozenset({"FIN", "SYN", "RST", "ACK", "PSH", "URG", "ALL"})
 
 
-def parse_iptables(text: str, tool: Tool) -> list[Table]:
+def parse_iptables(text: str, tool: Tool, family: str = "ip") -> list[Table]:
     """The tables that can drop a packet to or from the host, which ``nat`` can't."""
     tables: list[Table] = []
     name, policies, rules = "", {}, {}  # type: str, dict[str, str], dict[str, list[Rule]]
@@ -41,7 +41,7 @@ def parse_iptables(text: str, tool: Tool) -> list[Table]:
             policies[chain] = policy.partition(" ")[0]
             rules.setdefault(chain, [])
         elif line.strip() == "COMMIT" and name and name != "nat":
-            tables.append(Table(tool, "ip", name, _chains(name, policies, rules)))
+            tables.append(Table(tool, family, name, _chains(name, policies, rules)))
         elif match := re.match(r"(?:\[\d+:\d+\] )?(-A (\S+) .*)", line):
             rules.setdefault(match[2], []).append(_rule(match[1]))
     return tables
@@ -131,15 +131,19 @@ class _Reading:
                 states = tuple(self._value().lower().split(","))
                 yield Condition(What.STATE, names=states, negated=negated)
             case "--dst-type":
-                yield _local(self._value(), What.INTO, negated)
+                yield _local(self._value(), What.TO_HOST, negated)
             case "--src-type":
-                yield _local(self._value(), What.OUT_OF, negated)
+                yield _local(self._value(), What.FROM_HOST, negated)
             case "--tcp-flags":
                 yield _flags(self._value(), self._value(), negated)
             case "--comment":
                 self._value()
             case "-f":
                 yield ALWAYS if negated else NEVER
+            case "--rt-type":
+                # No packet of ours has a routing header. ufw drops those before anything else.
+                self._value()
+                yield NEVER
             case "-m":
                 if self._value() not in WITHOUT_MEANING:
                     yield UNKNOWN
@@ -156,11 +160,11 @@ def _addresses(what: What, text: str, negated: bool) -> Condition:
     low, dash, high = text.partition("-")
     try:
         if dash:
-            span = (int(IPv4Address(low)), int(IPv4Address(high)))
+            span = (int(ip_address(low)), int(ip_address(high)))
         else:
-            network = IPv4Network(text, strict=False)
+            network = ip_network(text, strict=False)
             span = (int(network.network_address), int(network.broadcast_address))
-    except (AddressValueError, NetmaskValueError, ValueError):
+    except ValueError:
         return UNKNOWN
     return Condition(what, spans=(span,), negated=negated)
 
@@ -178,7 +182,7 @@ def _ports(what: What, text: str, negated: bool) -> Condition:
 def _local(kinds: str, here: What, negated: bool) -> Condition:
     """Whether an address is of a kind, such as LOCAL. ``here`` is the side of the packet that has it."""
     if kinds == "LOCAL":
-        return Condition(here, names=("*",), negated=negated)
+        return Condition(here, negated=negated)
     return UNKNOWN
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from .rules import INCOMING, OUTGOING, Act, Chain, Packet, Rule, Span, Table, What
+from .rules import Act, Chain, Packet, Rule, Span, Table, What
 
 RULES_LIMIT = 100_000
 """The most rules that are read for one packet and table. What later rules do is unknown."""
@@ -43,8 +43,9 @@ def drops(tables: Iterable[Table], packet: Packet) -> Iterator[Dropped]:
 
     A packet that one table accepts still has to pass all others.
     """
-    hooks = OUTGOING if packet.outgoing else INCOMING
-    foreign = (table for table in tables if table.name != GUARD)
+    hooks = packet.hooks
+    families = (packet.family, "inet", "netdev")
+    foreign = (table for table in tables if table.family in families and table.name != GUARD)
     met = [(table, chain) for table in foreign for chain in table.chains.values() if chain.hook in hooks]
     for table, chain in sorted(met, key=lambda entry: (hooks.index(entry[1].hook), entry[1].priority)):
         walk = _Walk(table.chains, packet)

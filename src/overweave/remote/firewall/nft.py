@@ -7,12 +7,12 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from ipaddress import IPv4Address, IPv4Network, IPv6Address
+from ipaddress import ip_address, ip_network
 from typing import Any
 
 from .rules import ALWAYS, NEVER, UNKNOWN, Act, Chain, Condition, Rule, Span, Table, Tool, What
 
-FAMILIES = ("ip", "inet", "netdev")
+FAMILIES = ("ip", "ip6", "inet", "netdev")
 NOTHING = ("counter", "log", "comment", "mangle", "notrack", "set", "map", "ct helper", "ct timeout", "dup")
 """Statements after which a rule goes on."""
 VERDICTS = {
@@ -23,9 +23,10 @@ VERDICTS = {
     "continue": Act.NOTHING,
 }
 FIELDS = {
-    ("ip", "saddr"): What.SOURCE,
-    ("ip", "daddr"): What.DESTINATION,
+    **{(family, "saddr"): What.SOURCE for family in ("ip", "ip6")},
+    **{(family, "daddr"): What.DESTINATION for family in ("ip", "ip6")},
     ("ip", "protocol"): What.PROTOCOL,
+    ("ip6", "nexthdr"): What.PROTOCOL,
     **{(protocol, "dport"): What.PORT for protocol in ("tcp", "udp", "th")},
     **{(protocol, "sport"): What.SOURCE_PORT for protocol in ("tcp", "udp", "th")},
 }
@@ -36,6 +37,7 @@ META = {
     "oifname": What.OUT_OF,
     "oif": What.OUT_OF,
 }
+NETWORK_PROTOCOLS = {"ipv4": "ip", "ip": "ip", "ipv6": "ip6", "ip6": "ip6", "arp": "arp"}
 STATUS = {"dnat": "dnat", "snat": "snat", "seen-reply": "established", "assured": "established"}
 NUMBERS = (What.SOURCE, What.DESTINATION, What.PORT, What.SOURCE_PORT)
 
@@ -193,20 +195,21 @@ def _conditions(left: Json, values: list[Json]) -> Iterator[Condition]:
     if kind == "payload":
         where = (str(about.get("protocol")), str(about.get("field")))
         what = FIELDS.get(where)
-        if where[0] in ("ip6", "icmp", "icmpv6", "arp", "ether", "vlan", "esp", "ah", "sctp"):
+        if where[0] in ("ip", "ip6"):
+            yield Condition(What.FAMILY, names=(where[0],))
+        if where[0] in ("icmp", "icmpv6", "arp", "ether", "vlan", "esp", "ah", "sctp"):
             yield UNKNOWN if where[0] in ("ether", "vlan") else NEVER
             return
     elif kind == "meta":
         key = str(about.get("key"))
         if key in ("nfproto", "protocol"):
-            yield from _if_all(values, {"ipv4": True, "ip": True, "ipv6": False, "ip6": False, "arp": False})
+            yield _one_of(What.FAMILY, values, NETWORK_PROTOCOLS)
             return
         what = META.get(key)
     elif kind == "ct" and about.get("key") == "state":
         what = What.STATE
     elif kind == "ct" and about.get("key") == "status":
-        states = [STATUS.get(str(v)) for v in values]
-        yield Condition(What.STATE, names=tuple(s for s in states if s), partial=None in states)
+        yield _one_of(What.STATE, values, STATUS)
         return
     if what is None:
         yield UNKNOWN
@@ -232,28 +235,23 @@ def _concatenated(parts: list[Json], values: list[Json]) -> Iterator[Condition]:
     yield ALWAYS if len(rows) == 1 else UNKNOWN
 
 
-def _if_all(values: list[Json], known: Mapping[str, bool]) -> Iterator[Condition]:
-    flags = [known.get(v) if isinstance(v, str) else None for v in values]
-    yield ALWAYS if True in flags else UNKNOWN if None in flags else NEVER
+def _one_of(what: What, values: list[Json], known: Mapping[str, str]) -> Condition:
+    names = [known.get(str(value)) for value in values]
+    return Condition(what, names=tuple(name for name in names if name), partial=None in names)
 
 
 def _span(value: Json) -> Span | None:
-    """The range of a value, or None if it is not known. IPv6 addresses become an empty range."""
+    """The range of a value, or None if it is not known."""
     if isinstance(value, bool):
         return None
     if isinstance(value, int):
         return (value, value)
     try:
         if isinstance(value, str):
-            if ":" in value:
-                IPv6Address(value)
-                return (1, 0)
-            address = int(IPv4Address(value))
+            address = int(ip_address(value))
             return (address, address)
         if isinstance(value, dict) and "prefix" in value:
-            if ":" in str(value["prefix"]["addr"]):
-                return (1, 0)
-            network = IPv4Network((str(value["prefix"]["addr"]), int(value["prefix"]["len"])), strict=False)
+            network = ip_network(f"{value['prefix']['addr']}/{value['prefix']['len']}", strict=False)
             return (int(network.network_address), int(network.broadcast_address))
         if isinstance(value, dict) and "range" in value:
             low, high = (_span(end) for end in value["range"])

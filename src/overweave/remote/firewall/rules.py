@@ -5,12 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, IPv6Address
 
-INCOMING = ("ingress", "prerouting", "input")
-OUTGOING = ("output", "postrouting")
-"""The hooks that a packet to or from the host passes, in order."""
-
+Address = IPv4Address | IPv6Address
 Span = tuple[int, int]
 """A range of addresses or ports, with both ends."""
 
@@ -27,22 +24,45 @@ class What(StrEnum):
     STATE = "state"
     INTO = "incoming interface"
     OUT_OF = "outgoing interface"
+    FAMILY = "address family"
+    TO_HOST = "local destination"
+    FROM_HOST = "local source"
     UNKNOWN = "unknown"
 
 
 @dataclass(frozen=True)
 class Packet:
     """The first packet of a connection. It comes in on ``interface``, or leaves there if it is
-    ``outgoing``. With ``established`` it is a later one. ``source_port`` is 0 for any free port."""
+    ``outgoing``. With ``established`` it is a later one. ``source_port`` is 0 for any free port.
+
+    A packet that the host forwards leaves by ``forwarded_to``. With ``dnat``, the engine has replaced its
+    destination by an address that is not known here.
+    """
 
     protocol: str
-    source: IPv4Address
-    destination: IPv4Address
+    source: Address
+    destination: Address
     port: int
     interface: str
     outgoing: bool = False
     established: bool = False
     source_port: int = 0
+    forwarded_to: str = ""
+    dnat: bool = False
+
+    @property
+    def family(self) -> str:
+        """As nft calls it."""
+        return "ip6" if self.source.version == 6 else "ip"
+
+    @property
+    def hooks(self) -> tuple[str, ...]:
+        """The hooks that it passes, in order."""
+        if self.dnat:
+            return ("forward",)
+        if self.forwarded_to:
+            return ("ingress", "prerouting", "forward", "postrouting")
+        return ("output", "postrouting") if self.outgoing else ("ingress", "prerouting", "input")
 
 
 @dataclass(frozen=True)
@@ -70,7 +90,7 @@ class Condition:
             case What.SOURCE:
                 return self._within(int(packet.source))
             case What.DESTINATION:
-                return self._within(int(packet.destination))
+                return None if packet.dnat else self._within(int(packet.destination))
             case What.PORT:
                 return self._within(packet.port)
             case What.SOURCE_PORT if packet.source_port:
@@ -81,11 +101,19 @@ class Condition:
             case What.PROTOCOL:
                 return packet.protocol in self.names
             case What.STATE:
-                return ("established" if packet.established else "new") in self.names
+                state = "established" if packet.established else "new"
+                return state in self.names or (packet.dnat and "dnat" in self.names)
             case What.INTO:
                 return False if packet.outgoing else self._named(packet.interface)
             case What.OUT_OF:
-                return self._named(packet.interface) if packet.outgoing else False
+                leaves_by = packet.interface if packet.outgoing else packet.forwarded_to
+                return bool(leaves_by) and self._named(leaves_by)
+            case What.FAMILY:
+                return packet.family in self.names
+            case What.TO_HOST:
+                return not (packet.outgoing or packet.forwarded_to)
+            case What.FROM_HOST:
+                return packet.outgoing
             case What.UNKNOWN:
                 return None
 
@@ -97,7 +125,7 @@ class Condition:
 
 
 UNKNOWN = Condition(What.UNKNOWN)
-ALWAYS = Condition(What.SOURCE, spans=((0, 2**32 - 1),))
+ALWAYS = Condition(What.SOURCE, spans=((0, 2**128 - 1),))
 NEVER = Condition(What.SOURCE)
 
 
@@ -146,7 +174,7 @@ class Tool(StrEnum):
 
 @dataclass(frozen=True)
 class Table:
-    """``family`` is the one of nft: ip, inet or netdev."""
+    """``family`` is the one of nft: ip, ip6, inet or netdev."""
 
     tool: Tool
     family: str

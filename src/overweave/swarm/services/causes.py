@@ -4,21 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
-from ipaddress import IPv4Address, IPv4Interface
+from ipaddress import ip_address
 
+from overweave.core.findings import Severity
 from overweave.core.parallel import each
-from overweave.core.printable import one_line
-from overweave.overlay.addresses import Advertise, addresses, vxlan_port
+from overweave.overlay.addresses import addresses
+from overweave.overlay.preflight import firewall
 from overweave.overlay.session import Session
-from overweave.overlay.swarm_mode.endpoints import control_addresses, routers
-from overweave.remote.facts import firewall
 from overweave.remote.facts.firewall import Firewall
+from overweave.remote.facts.machine import look_at_machine
 from overweave.remote.facts.question import ask_all
 from overweave.remote.facts.swarm.balancer import GET_IPVS, HAS_IPVS
 from overweave.remote.firewall.judge import Dropped, drops
-from overweave.remote.firewall.remedy import remedy
+from overweave.remote.firewall.remedy import culprit, remedy
 from overweave.remote.firewall.rules import Packet
-from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
 
 from .published import Published, drops_published
 from .site import Site
@@ -60,52 +59,35 @@ def firewalls(
     """
     ports = {host: [p for p in its if p.target or host not in no_mesh] for host, its in ports.items()}
     chosen, _ = addresses(site.facts)
-    control, control_routers = control_addresses(site.facts), routers(site.facts, control=True)
-    frames, gossip = [("udp", vxlan_port(site.facts))], [("tcp", GOSSIP_PORT), ("udp", GOSSIP_PORT)]
-
-    def look(host: str) -> list[str]:
-        rules = ask_all(session.hosts[host], firewall.QUESTION)[firewall.QUESTION]
-        dropped = [
-            *_dropped(host, rules, chosen, site.routers, frames, ports),
-            *_dropped(host, rules, control, control_routers, gossip, {}),
-        ]
-        return list(_sentences(host, rules, chosen[host], dropped))
-
-    found = each(chosen, look, cancel=session.cancel).values
-    return tuple(line for host in chosen for line in found.get(host, ()))
+    machines = each(
+        chosen,
+        lambda name: look_at_machine(session.hosts[name], site.facts.hosts[name], clock=session.clock),
+        cancel=session.cancel,
+    ).values
+    facts = replace(site.facts, machines=machines)
+    below = (*firewall.tunnel_port(facts), *firewall.rules(facts))
+    found = [(one.host, one.seen, one.fix) for one in below if one.severity is Severity.ERROR]
+    for host, machine in machines.items():
+        own = firewall.own_address(facts.hosts[host], chosen[host].address)
+        by_rule: dict[str, tuple[Dropped, list[Packet]]] = {}
+        for drop, packet in _dropped(site, host, machine.firewall, chosen[host].interface, ports):
+            by_rule.setdefault(culprit(drop), (drop, []))[1].append(packet)
+        for rule, (drop, packets) in by_rule.items():
+            what = ", ".join(dict.fromkeys(f"{p.protocol} {p.port}" for p in packets))
+            fix = remedy(drop, packets, own=own, firewall=machine.firewall)
+            found.append((host, f"{rule} {'drops' if drop.certain else 'may drop'} {what}", fix))
+    return tuple(f"on {host}, {seen}: `{fix}` on {host}" for host, seen, fix in found)
 
 
 def _dropped(
-    host: str,
-    rules: Firewall,
-    chosen: Mapping[str, Advertise],
-    behind: Mapping[str, str],
-    own: Iterable[tuple[str, int]],
-    ports: Mapping[str, Collection[Published]],
+    site: Site, host: str, rules: Firewall, interface: str, ports: Mapping[str, Collection[Published]]
 ) -> Iterator[tuple[Dropped, Packet]]:
-    here, interface = IPv4Address(chosen[host].address), chosen[host].interface
-    for peer in (name for name in chosen if name != host):
-        there = IPv4Address(behind.get(peer, chosen[peer].address))
-        coming, going = (
-            Packet("tcp", there, here, 0, interface),
-            Packet("tcp", here, there, 0, interface, True),
-        )
-        packets = [replace(p, protocol=kind, port=port) for kind, port in own for p in (coming, going)]
-        packets += [replace(going, port=port.port) for port in ports.get(peer, ())]
-        yield from ((drop, p) for p in packets for drop in drops(rules.tables, p) if drop.certain)
+    """What the host drops of its calls to published ports, and of the calls to its own."""
+    here = ip_address(site.addresses[host])
+    for peer in (name for name in site.addresses if name != host):
+        there = ip_address(site.address(peer, caller=host))
+        for port in ports.get(peer, ()):
+            call = Packet("tcp", here, there, port.port, interface, outgoing=True)
+            yield from ((drop, call) for drop in drops(rules.tables, call) if drop.certain)
         for port in ports.get(host, ()):
-            yield from drops_published(rules.tables, replace(coming, port=port.port), port)
-
-
-def _sentences(
-    host: str, rules: Firewall, own: Advertise, dropped: Iterable[tuple[Dropped, Packet]]
-) -> Iterator[str]:
-    by_rule: dict[tuple[str, str], tuple[Dropped, list[Packet]]] = {}
-    for drop, packet in dropped:
-        chain = one_line(drop.chain.name, 60)
-        rule = f"`{one_line(drop.rule.text, 200)}`" if drop.rule else f"the policy of {chain}"
-        by_rule.setdefault((rule, chain), (drop, []))[1].append(packet)
-    for (rule, _), (drop, packets) in by_rule.items():
-        fix = remedy(drop, packets, own=IPv4Interface(own.address), tool=rules.tool)
-        what = ", ".join(dict.fromkeys(f"{p.protocol.upper()} {p.port}" for p in packets))
-        yield f"on {host}, {rule} {'drops' if drop.certain else 'may drop'} {what}: `{fix}` on {host}"
+            yield from drops_published(rules.tables, Packet("tcp", there, here, port.port, interface), port)

@@ -9,6 +9,7 @@ from overweave.core.errors import Refused, refuse
 from overweave.overlay.addresses import addresses
 from overweave.overlay.preflight import swarm_nodes
 from overweave.overlay.swarm_mode.endpoints import routers
+from overweave.overlay.swarm_mode.managers import manager_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import ACTIVE, READY
 
@@ -42,7 +43,7 @@ def site_of(facts: FleetFacts) -> Site:
             "services need a swarm, and these hosts are not in one",
             hint="run `fab backends` to see whether their engines can form one",
         )
-    manager = manager_of(facts)
+    manager, _ = manager_of(facts)
     chosen, refused = addresses(facts)
     refuse(refused)
     nodes, closed = {}, {}
@@ -56,15 +57,3 @@ def site_of(facts: FleetFacts) -> Site:
             closed[name] = (f"the swarm runs no replica on {name}: its node is {how}", fix)
     own = {name: its.address for name, its in chosen.items()}
     return Site(facts, manager, own, nodes, closed, routers(facts))
-
-
-def manager_of(facts: FleetFacts) -> str:
-    """A host that is a manager of a swarm with a leader."""
-    leads = facts.swarm is not None and facts.swarm.leader
-    manager = facts.manager(facts.fleet.names) if leads else ""
-    if not manager:
-        raise Refused(
-            "none of the hosts given is a manager of a swarm with a leader",
-            hint="`fab status` shows the managers: add one to -H",
-        )
-    return manager

@@ -39,6 +39,7 @@ from overweave.networks.trace.model import Kind, Network, Trace
 from overweave.remote.facts import firewall
 from overweave.remote.facts.containers import Endpoint
 from overweave.remote.facts.namespaces import Forwarding, Neighbour
+from overweave.remote.firewall.remedy import UNTIL_REBOOT
 
 OK = Echo(Count(3, 3, 0.1), Count(1, 1, 0.1), 1450)
 DEAD = Echo(Count(5, 0), Count(4, 0), 1450)
@@ -296,7 +297,7 @@ def test_one_fault_is_at_its_hop_with_its_remedy_and_nothing_else_is_blamed(faul
 def filtered(text):
     empty = [Result(query("true"), 0, "", "")] * 2
     version = Result(query("iptables"), 0, "iptables v1.8.7 (nf_tables)", "")
-    return firewall.parse_firewall([version, Result(query("iptables"), 0, text, ""), *empty, empty[0]])
+    return firewall.parse_firewall([version, Result(query("iptables"), 0, text, ""), *empty, *empty])
 
 
 RULES = """\
@@ -323,7 +324,7 @@ def test_a_rule_that_drops_vxlan_is_at_the_card_of_its_host(n, rule, told, fix):
             Kind.UNDERLAY,
             f"host{n}",
             f"`{rule}` (iptables) drops UDP 4789 {told}",
-            f"`iptables -I {fix} --dport 4789 -j ACCEPT` on host{n}",
+            f"`iptables -I {fix} --dport 4789 -j ACCEPT{UNTIL_REBOOT}` on host{n}",
         )
     ]
     # The other way round it drops nothing.

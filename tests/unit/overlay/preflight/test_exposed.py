@@ -9,6 +9,7 @@ from tests.golden.site import Site, inventory_of
 
 from overweave.overlay.plan import plan_deployment
 from overweave.overlay.preflight.exposed import ports
+from overweave.remote.firewall.remedy import UNTIL_REBOOT
 
 from .test_machines import CLEAN, firewall
 
@@ -38,9 +39,9 @@ def test_one_line_tells_the_fleet_and_the_rules_let_its_hosts_in():
     fleet = "203.0.114.11,203.0.114.12,203.0.114.200"
     assert finding.fix == (
         "on every host: `iptables -I INPUT ! -i lo -p tcp -m multiport --dports 2377,7946 -j DROP && "
-        f"iptables -I INPUT -s {fleet} -p tcp -m multiport --dports 2377,7946 -j ACCEPT && "
+        f"iptables -I INPUT -p tcp -s {fleet} -m multiport --dports 2377,7946 -j ACCEPT && "
         "iptables -I INPUT ! -i lo -p udp -m multiport --dports 4789,7946 -j DROP && "
-        f"iptables -I INPUT -s {fleet} -p udp -m multiport --dports 4789,7946 -j ACCEPT`, and save the rules"
+        f"iptables -I INPUT -p udp -s {fleet} -m multiport --dports 4789,7946 -j ACCEPT{UNTIL_REBOOT}`"
     )
 
 

@@ -6,9 +6,10 @@ from dataclasses import replace
 
 import pytest
 from tests.unit.overlay.tunnel.test_move import change, moved, to_move
+from tests.unit.remote.firewall.test_captured import captured
 
 from overweave.core.findings import Severity
-from overweave.overlay.preflight import tunnel
+from overweave.overlay.preflight import firewall, tunnel
 from overweave.overlay.preflight.firewall_tunnel import tunnel_port
 from overweave.remote.facts.survey import Survey
 from overweave.remote.firewall.iptables import parse_iptables
@@ -96,3 +97,22 @@ def test_rules_that_explain_a_survey_are_its_only_errors():
 def test_a_rule_of_the_only_possible_relay_explains_the_pairs_behind_it():
     facts = ruled(surveyed(), host1=[DROP])
     assert (found(facts), tunnel.ways(facts)) == ([("host1", Severity.ERROR)], [])
+
+
+def of_relays(facts):
+    return [finding for finding in firewall.rules(facts) if finding.check == "firewall.relay"]
+
+
+def test_only_a_relay_has_to_forward():
+    facts = surveyed("host1")
+    machines = dict.fromkeys(NAMES, replace(CLEAN, firewall=captured("firewalld-2.5")))
+    (finding,) = of_relays(replace(facts, machines=machines))
+    assert (finding.host, finding.severity) == ("host1", Severity.ERROR)
+    assert finding.seen.endswith("passes on in the tunnel for host2, host3")
+    assert "--permanent --zone=trusted --change-interface=overweave0" in finding.fix
+
+
+def test_in_the_engines_table_only_what_comes_before_our_own_rule_counts():
+    own, drop = "-A FORWARD -i overweave0 -o overweave0 -j ACCEPT", "-A FORWARD -j DROP"
+    counts = [len(of_relays(ruled(surveyed("host1"), host1=r))) for r in ([drop], [own, drop], [drop, own])]
+    assert counts == [0, 0, 1]

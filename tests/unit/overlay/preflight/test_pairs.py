@@ -96,7 +96,7 @@ def test_vxlan_one_way(wire):
     assert finding.matters == "names resolve and nothing answers (moby#33416, moby#29979, swarmkit#1434)"
     assert finding.fix == (
         "open UDP 4789 from 10.0.0.12 to 10.0.0.11: "
-        "`iptables -I INPUT -p udp --dport 4789 -s 10.0.0.12 -j ACCEPT` on host1"
+        "look at what filters between the hosts, such as a security group"
     )
 
 
@@ -108,7 +108,7 @@ def test_another_port_of_a_swarm_is_told_as_that_one():
     finding = wire.only()
     assert brief(finding) == (Severity.ERROR, "pairs.vxlan", "host2", "host1")
     assert finding.seen.startswith("UDP 4790: VXLAN frames do not arrive")
-    assert "--dport 4790" in finding.fix
+    assert "open UDP 4790" in finding.fix
     wire = Wire()
     wire.site = Site(wanted)
     wire.ends["host2"] = replace(wire.ends["host2"], no_vxlan="up: RTNETLINK answers: Address already in use")
@@ -153,7 +153,7 @@ def test_vxlan_of_one_host_is_told_once(wire):
     assert finding.seen == (
         "UDP 4789: VXLAN frames do not arrive: from it and to it, with all of its peers (host1 and host3)"
     )
-    assert finding.fix.endswith("`iptables -I INPUT -p udp --dport 4789 -j ACCEPT` on host2")
+    assert finding.fix.startswith("open UDP 4789 for host2: ")
 
 
 def test_vxlan_of_no_host_is_told_once():
@@ -170,15 +170,15 @@ def test_vxlan_of_no_host_is_told_once():
 @pytest.mark.parametrize(
     ("how", "seen", "fix"),
     [
-        ("silent", "no answer", "INPUT -p {} --dport {} -s 10.0.0.12 -j ACCEPT` on host1"),
-        ("ECONNREFUSED", "refused", "INPUT -p {} --dport {} -s 10.0.0.12 -j ACCEPT` on host1"),
-        ("EHOSTUNREACH", "rejected on the way (EHOSTUNREACH)", "` on host1"),
-        ("mute", "a connection that carries nothing", "` on host1"),
-        ("E199", "E199", "` on host1"),
+        ("silent", "no answer", "a security group"),
+        ("ECONNREFUSED", "refused", "a security group"),
+        ("EHOSTUNREACH", "rejected on the way (EHOSTUNREACH)", "a security group"),
+        ("mute", "a connection that carries nothing", "a security group"),
+        ("E199", "E199", "a security group"),
         (
             "EPERM",
             "forbidden by the sender's own firewall (EPERM)",
-            "OUTPUT -p {} --dport {} -d 10.0.0.11 -j ACCEPT` on host2",
+            "the sender's own firewall drops it, by a rule that could not be judged",
         ),
     ],
 )
@@ -193,7 +193,7 @@ def test_a_port_that_is_closed(wire, port, how, seen, fix):
     )
     back = "" if port == STORE else "; one way: from host1 to host2 it is fine"
     assert finding.seen == f"{port}: {seen}{back}"
-    assert finding.fix.endswith(fix.format(port.protocol, port.number))
+    assert finding.fix.endswith(fix)
     assert finding.matters
 
 

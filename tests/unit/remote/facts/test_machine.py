@@ -198,16 +198,16 @@ RULES = "*filter\n:INPUT DROP [0:0]\n-A INPUT -p udp -j DROP\nCOMMIT\n"
         ({}, None, [], ""),
         ({f"sh {firewall.LIMIT} -a": "table inet filter {\n}\n"}, None, [],
          "nft is too old for JSON (before 0.9), or made without it"),
-        ({f"sh {firewall.LIMIT} iptables-nft-save": RULES,
+        ({f"sh {firewall.LIMIT} nft": RULES,
           "iptables -V'": "iptables v1.8.7 (nf_tables)\n"},
          "iptables-nft",
          [("iptables-nft", "filter")], ""),
-        ({f"sh {firewall.LIMIT} iptables-legacy-save": RULES,
+        ({f"sh {firewall.LIMIT} legacy": RULES,
           "iptables -V'": "iptables v1.4.21\n"}, "iptables-legacy",
          [("iptables-legacy", "filter")], ""),
         ({f"sh {firewall.LIMIT} -j": "x"}, None, [],
          "nft printed something that makes no sense: JSONDecodeError"),
-        ({f"sh {firewall.LIMIT} iptables-nft-save": RULES + "#" * firewall.LIMIT}, None,
+        ({f"sh {firewall.LIMIT} nft": RULES + "#" * firewall.LIMIT}, None,
          [("iptables-nft", "filter")],
          "there are more than 1.4 MB of rules"),
     ],
@@ -235,7 +235,7 @@ PARSERS = {
     lambda results: clock.parse_clock(results[0].stdout, 1, 2): 1,
     dns.parse_dns: 2,
     systemd.parse_units: 1,
-    firewall.parse_firewall: 5,
+    firewall.parse_firewall: 6,
 }
 
 

@@ -23,9 +23,9 @@ RAW = (
 
 
 def captured(name):
-    """The firewall of a host, from its four answers."""
+    """The firewall of a host, from its answers."""
     answers = ["iptables v1.8.7 (nf_tables)"]
-    for kind in ("iptables", "legacy", "json", "nft"):
+    for kind in ("iptables", "legacy", "json", "nft", "saved"):
         path = CAPTURED / f"{name}.{kind}"
         answers.append(path.read_text() if path.exists() else "")
     return parse_firewall([Result(query("x"), 0, text, "") for text in answers])
