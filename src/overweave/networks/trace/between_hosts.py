@@ -171,7 +171,7 @@ def dropped(
             rule = f"the policy of {one_line(drop.chain.name, 60)}"
             if drop.rule:
                 rule = f"`{one_line(drop.rule.text, 200)}`"
-            fix = remedy(drop, [packet], own=IPv4Interface(own), tool=side.firewall.tool)
+            fix = remedy(drop, [packet], own=IPv4Interface(own), firewall=side.firewall)
             yield Problem(
                 f"{rule} ({ruler(drop)}) drops UDP {number} {'to' if outgoing else 'from'} {other}",
                 f"`{fix}` on {side.host}",

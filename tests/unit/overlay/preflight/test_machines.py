@@ -290,6 +290,7 @@ def test_one_finding_a_rule_with_all_that_it_drops_and_its_cure():
     assert its.fix == (
         "iptables -I INPUT -p udp -s 10.0.0.0/24 -m multiport --dports 4789,7946 -j ACCEPT && "
         "iptables -I INPUT -p tcp -s 10.0.0.0/24 --dport 7946 -j ACCEPT"
+        "  # a reboot undoes this: no enabled service restores that chain from a file"
     )
 
 
