@@ -1,4 +1,4 @@
-"""Vxlan devices and overlay namespaces that a killed engine has left behind.
+"""Vxlan devices and overlay namespaces that a killed engine has left behind, and other programs' devices.
 
 The kernel allows one device for each VNI and port in a namespace that sends. While an old one is there, the
 engine can't create its own: ``error creating vxlan interface: file exists`` (libnetwork#1765).
@@ -6,31 +6,31 @@ engine can't create its own: ``error creating vxlan interface: file exists`` (li
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 
 from overweave.core.findings import error
 from overweave.overlay.addresses import vxlan_port
+from overweave.overlay.preflight.foreign_vxlan import networks_by_vni, remedy
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.namespaces import FOLDER, Link, belongs, newest
 from overweave.remote.facts.store.records import Network
+from overweave.remote.facts.vxlan_devices import LIBNETWORKS
 from overweave.remote.steps import RemoveVxlan, Step
 
 from .engines import restart_step
 from .fault import Fault
 from .places import Places
 
-LIBNETWORKS = re.compile(r"vx-[0-9a-f]{6}-.+")
-"""libnetwork first creates a device in the host's own namespace, with a name made of VNI and network."""
 BLOCKS = "containers on this host can't join: error creating vxlan interface: file exists (libnetwork#1765)"
 
 
 def devices(live: Live, places: Places) -> list[Fault]:
-    """Devices in the host's own namespace or in a named one, with the VNI of a network that the store
-    knows."""
+    """Devices in the host's own namespace or in a named one, with the VNI and port of a network. Only those
+    that an engine has left are removed."""
     faults = []
     networks = {s.vni: n.name for n in _recorded_networks(live) for s in n.subnets}
+    networks |= networks_by_vni(live.facts)
     port = vxlan_port(live.facts)
     for host, live_host in live.hosts.items():
         for space in (*([live_host.host] if live_host.host else []), *live_host.named.values()):
@@ -42,12 +42,11 @@ def devices(live: Live, places: Places) -> list[Fault]:
                 if link.vni not in networks or link.port != port:
                     continue
                 seen = f"vxlan device {link.name}{where} has VNI {link.vni} of network {networks[link.vni]}"
-                if _is_used(link):
-                    fix = "it has an address or a bridge, so somebody uses it: give it another VNI"
-                    faults.append(Fault(error("vxlan.left", seen, matters=BLOCKS, fix=fix, host=host)))
-                elif not LIBNETWORKS.fullmatch(link.name):
-                    inside = f"nsenter --net={path} " if path else ""
-                    fix = f"engines don't use that name: `{inside}ip link del {link.name}` if nobody needs it"
+                if _is_used(link) or not LIBNETWORKS.fullmatch(link.name):
+                    fix = remedy(live.facts, link.name)
+                    if not _is_used(link):
+                        inside = f"nsenter --net={path} " if path else ""
+                        fix += f". If nobody needs the device: `{inside}ip link del {link.name}`"
                     faults.append(Fault(error("vxlan.left", seen, matters=BLOCKS, fix=fix, host=host)))
                 else:
                     fault = error(

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from overweave.core.protocols import Clock, Reader
 
 from . import clock as clocks
-from . import disks, dns, firewall, kernel, systemd
+from . import disks, dns, firewall, kernel, systemd, vxlan_devices
 from .clock import Reading
 from .disks import Disk
 from .dns import Names
@@ -19,6 +19,7 @@ from .kernel import Kernel
 from .question import ask_all
 from .routing import Flow, RouteLookups, Routing
 from .systemd import Service
+from .vxlan_devices import VxlanDevice
 
 
 @dataclass(frozen=True)
@@ -32,6 +33,7 @@ class Machine:
     names: Names
     services: tuple[Service, ...]
     routing: Routing = field(default_factory=Routing)
+    vxlans: tuple[VxlanDevice, ...] = ()
 
 
 def root_of(host: HostFacts) -> str:
@@ -56,6 +58,7 @@ def look_at_machine(reader: Reader, host: HostFacts, *, clock: Clock, flows: Seq
         of_disks,
         dns.QUESTION,
         systemd.QUESTION,
+        vxlan_devices.QUESTION,
         *lookups.questions,
     )
     answered = clock.monotonic()
@@ -67,4 +70,5 @@ def look_at_machine(reader: Reader, host: HostFacts, *, clock: Clock, flows: Seq
         names=answers[dns.QUESTION],
         services=answers[systemd.QUESTION],
         routing=lookups.routing(reader, answers),
+        vxlans=answers[vxlan_devices.QUESTION],
     )

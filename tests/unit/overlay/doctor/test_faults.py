@@ -718,15 +718,16 @@ def test_a_device_that_no_engine_names_so_is_told_and_left_alone(overlay, name):
     overlay.hosts[2] = Namespace("host", 500, (replace(LEFT, name=name),), (), (), ())
     fault = only(overlay)
     assert fault.remedies == ()
-    assert fault.finding.fix == f"engines don't use that name: `ip link del {name}` if nobody needs it"
+    assert fault.finding.fix == (
+        f"give {name} another VNI or port in the program that made it. "
+        f"If nobody needs the device: `ip link del {name}`"
+    )
     overlay.hosts[2] = replace(overlay.hosts[1], inode=501)
     path = "/run/netns/blue"
     overlay.named[2][path] = Namespace(path, 500, (replace(LEFT, name=name),), (), (), ())
     fault = only(overlay)
     assert fault.remedies == ()
-    assert fault.finding.fix == (
-        f"engines don't use that name: `nsenter --net={path} ip link del {name}` if nobody needs it"
-    )
+    assert fault.finding.fix.endswith(f"needs the device: `nsenter --net={path} ip link del {name}`")
 
 
 def test_a_named_namespace_that_is_dockers_own_is_not_looked_at_twice(overlay):
@@ -794,7 +795,7 @@ def test_what_a_journal_says_is_a_note(overlay):
     fault = only(overlay)
     assert (fault.finding.severity, fault.finding.seen) == (
         "note",
-        "the engine has said since its start: a vxlan device of an earlier engine is left over "
+        "the engine has said since its start: another vxlan device had the VNI and port of a network "
         "(moby/libnetwork#1765)",
     )
 
