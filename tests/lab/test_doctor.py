@@ -330,7 +330,7 @@ def test_a_vxlan_device_of_a_killed_engine_is_removed_and_containers_can_join_ag
     healthy.do("host2", begin)
     status, checks, data = told(healthy, "doctor")
     assert (status, checks) == (1, {"host2": ["vxlan.left", "vxlan.namespace"]}), data
-    assert "a vxlan device of an earlier engine is left over" in str(data["findings"])
+    assert "another vxlan device had the VNI and port of a network" in str(data["findings"])
     unasked = healthy.fab("repair")
     assert (unasked.status, unasked.said) == (
         2,

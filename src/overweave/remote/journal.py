@@ -156,8 +156,8 @@ SIGNATURES = (
     ),
     Signature(
         r"error creating vxlan interface: file exists",
-        "a vxlan device of an earlier engine is left over",
-        "`fab repair` removes it",
+        "another vxlan device had the VNI and port of a network",
+        "`fab doctor` names it while it is there; `fab repair` removes only one that an engine has left",
         "moby/libnetwork#1765",
         over=ANEW,
     ),

@@ -55,7 +55,7 @@ LINES = {
         "another host has the same host name (docker/classicswarm#1573)"
     ),
     "error creating vxlan interface: file exists": (
-        "a vxlan device of an earlier engine is left over (moby/libnetwork#1765)"
+        "another vxlan device had the VNI and port of a network (moby/libnetwork#1765)"
     ),
     'bridge creation in sandbox failed: failed to create bridge "ov-000100-d2641": file exists': (
         "the engine is stuck with a namespace of that network that it has made only half of"

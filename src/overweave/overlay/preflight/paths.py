@@ -14,6 +14,7 @@ from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.ssh.relays import INSTALL_PERL
 
+from . import foreign_vxlan
 from .directions import Direction, Group, arrows, groups, some_names
 from .firewall import explained
 from .needed_ports import ENGINE, GOSSIP_ISSUES, needs, of_vxlan
@@ -22,6 +23,7 @@ from .needed_ports import ENGINE, GOSSIP_ISSUES, needs, of_vxlan
 def measured(facts: FleetFacts) -> list[Finding]:
     """What could not be measured, and why."""
     findings = []
+    port_taken = {finding.host for finding in foreign_vxlan.ports(facts)}
     for name, end in facts.pairs.ends.items() if facts.pairs else ():
         if end.lost:
             fix = INSTALL_PERL if "no perl" in end.lost else ""
@@ -35,7 +37,7 @@ def measured(facts: FleetFacts) -> list[Finding]:
                     host=name,
                 )
             )
-        elif end.no_vxlan and not _no_link(facts, name):
+        elif end.no_vxlan and not _no_link(facts, name) and name not in port_taken:
             findings.append(_no_vxlan(name, end.no_vxlan, of_vxlan(facts)))
     return findings
 
@@ -54,8 +56,8 @@ def _no_vxlan(name: str, why: str, port: Port) -> Finding:
             "pairs.vxlan-port",
             f"{port} is taken by something other than a VXLAN device: {why}",
             matters="the engine's overlay needs it and fails with `address already in use`",
-            fix=f"see `ss -Hlnup sport = :{port.number}`, and `ip -d link show type vxlan` for a flow-based "
-            "device",
+            fix=f"see `ss -Hlnup sport = :{port.number}`, and `ip -d link` in each network namespace for "
+            "a tunnel device",
             host=name,
         )
     if "namespace" in why or "not permitted" in why:
