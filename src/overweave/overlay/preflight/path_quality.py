@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 
 from overweave.core.findings import Finding, Severity, note, warning
+from overweave.core.ip import is_ipv6
+from overweave.core.model import MTU_OPTION
 from overweave.overlay.addresses import addresses
-from overweave.overlay.network import carried, existing_overlay, underlay_mtu
+from overweave.overlay.network import carried, container_mtu, existing_overlay, mtu_option, underlay_mtu
 from overweave.remote.facts.between.paths import PairFacts, Path, Travel
+from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.parsing import number
 
 from .directions import Direction, Group, arrows, groups
 from .paths import nothing_arrives
@@ -29,8 +34,45 @@ def wanted_mtu(facts: FleetFacts) -> int:
     if fleet.network.mtu:
         return carried(fleet, fleet.network.mtu)
     if network := existing_overlay(facts):
-        return underlay_mtu(network, (a.address for a in advertise))
+        # One that left no room for IPv6 has to be replaced, and the measurement must not prevent that.
+        fitting = min([underlay_mtu(network, (a.address for a in advertise)), *(a.mtu for a in advertise)])
+        return max(underlay_mtu(network), fitting)
     return min(a.mtu for a in advertise)
+
+
+def room_for_ipv6(facts: FleetFacts) -> list[Finding]:
+    """Overlays whose full packets don't fit between IPv6 addresses, as those that were created without an
+    MTU option."""
+    vteps = [a.address for a in addresses(facts)[0].values()]
+    if len(vteps) < 2 or not all(map(is_ipv6, vteps)):
+        return []
+    fits = mtu_option(facts, None)
+    engines = (host.engine for host in facts.hosts.values() if isinstance(host.engine, Engine))
+    overlays = {n.name: n for engine in engines for n in engine.networks if n.driver == "overlay"}
+    findings = []
+    for name, network in sorted(overlays.items()):
+        # Users' options are any text.
+        if (excess := (number(network.options.get(MTU_OPTION, "1500")) or 0) - fits) <= 0:
+            continue
+        option = f"-o {MTU_OPTION}={fits}"
+        fix = f"when no container is on it, remove it and create it again with `{option}`"
+        if network.is_ingress:
+            fix = (
+                f"when no service publishes a port, on a manager: `docker network rm {shlex.quote(name)}`, "
+                f"and once it is gone `docker network create -d overlay --ingress {option} ingress`"
+            )
+        elif name == facts.fleet.network.name:
+            fix = "when no container is on it: `fab deploy-overlay --replace-network`"
+        findings.append(
+            warning(
+                "network.mtu",
+                f"containers on {name} have the MTU {container_mtu(network)}, which is {excess} bytes too "
+                "much: VXLAN takes 70 bytes over IPv6, and engines leave 50",
+                matters="full packets are dropped; TCP recovers only if it hears of that by ICMP",
+                fix=fix,
+            )
+        )
+    return findings
 
 
 def echoes(facts: FleetFacts) -> list[Finding]:
