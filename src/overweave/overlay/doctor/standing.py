@@ -13,6 +13,7 @@ from overweave.overlay.preflight import (
     foreign_vxlan,
     identity,
     kernel,
+    path_quality,
     resources,
     routes,
     swarm,
@@ -52,6 +53,7 @@ OF_A_SWARM: tuple[Check, ...] = (
     swarm.engine_support,
     swarm.new_settings,
     swarm_nodes.known_by,
+    path_quality.room_for_ipv6,
     covered.by_overlays,
 )
 TOLD = frozenset({"engine.installed"})

@@ -127,6 +127,7 @@ OF_A_SWARM: tuple[Check, ...] = (
     swarm.network_name,
     swarm_nodes.known_by,
     swarm_nodes.availability,
+    path_quality.room_for_ipv6,
 )
 
 
