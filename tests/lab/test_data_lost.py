@@ -39,7 +39,7 @@ def apps(bed):
     finally:
         on_all(lambda name: bed.do(name, REMOVE))
         bed.do("host1", "docker network rm second third || true")
-        # What the engines remember of these tests would mislead those that come behind.
+        # Engines still expect these containers' addresses on their hosts: see test_former_places.py.
         bed.make_clean()
 
 

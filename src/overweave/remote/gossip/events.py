@@ -47,7 +47,8 @@ def message(of: Left, at: int) -> bytes:
     clock."""
     event = {
         "LTime": at,
-        "Name": f"jl {of.vtep} {of.network} {of.endpoint}",
+        # An engine skips events whose VTEP is spelled like its own, and may have entries that lead to itself.
+        "Name": f"jl ::ffff:{of.vtep} {of.network} {of.endpoint}",
         "Payload": f"leave {of.address} {of.mask} {of.mac}",
         "CC": False,
     }

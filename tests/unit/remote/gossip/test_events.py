@@ -41,10 +41,10 @@ def read(data):
     return msgpack.unpackb(inner[1:], raw=False)
 
 
-def test_an_event_is_as_engines_send_it():
+def test_an_event_is_as_engines_send_it_with_a_vtep_that_none_takes_for_its_own():
     assert read(message(LEFT, 41)) == {
         "LTime": 41,
-        "Name": f"jl 10.0.0.14 {'a' * 64} {'e' * 64}",
+        "Name": f"jl ::ffff:10.0.0.14 {'a' * 64} {'e' * 64}",
         "Payload": "leave 10.211.0.9 255.255.0.0 02:42:0a:d3:00:09",
         "CC": False,
     }
