@@ -10,8 +10,6 @@ import pytest
 from tests.lab.bed import GREEN, differences
 from tests.lab.counter import counting
 
-from overweave.lab.waiting import wait_for
-
 pytestmark = pytest.mark.lab
 UNDER_WAY = (
     "overweave: a move to a swarm is under way: host1, host2, host3\n"
@@ -56,9 +54,6 @@ def test_a_fleet_in_use_moves_to_a_swarm_broken_off_back_and_forth_again(deploye
         begun = time.time()
         bed.broken_off("restart the engine", signal.SIGKILL, "migrate", "--to", "swarm", "--yes")
         assert bed.fab("destroy-overlay", "--yes", "--wait-lock", "30").said == UNDER_WAY
-        # The restart that the killed run has begun goes on by itself.
-        jobs = "systemctl list-jobs --no-legend docker.service"
-        wait_for(lambda: not any(bed.do(host.name, jobs) for host in bed.hosts), 120, "the restart")
         back = move(bed, "consul").ok()
         assert GREEN in back.out
         counter.wait()

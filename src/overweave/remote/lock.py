@@ -3,7 +3,7 @@
 On every host a program holds a kernel lock (flock) while the run's ssh connection lives and its heartbeat
 arrives. A run that is killed frees the lock at once; if its machine loses power, the lock is free after
 `PATIENCE_SECONDS`. Before anybody else gets the lock, the program takes back the changes that the run has not
-settled (see `undo`).
+settled (see `undo`). The next run waits for that, and for an engine restart that the dead run has begun.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from random import uniform
 
-from overweave.core.command import change_script
-from overweave.core.errors import ConnectionProblem, DeadlineExceeded, OverweaveError, Refused
+from overweave.core.command import Change, change_script
+from overweave.core.errors import CommandFailed, ConnectionProblem, DeadlineExceeded, OverweaveError, Refused
 from overweave.core.parallel import Cancel, each
 from overweave.core.printable import one_line
 from overweave.core.protocols import Clock, Progress, Stream, Writer
@@ -36,6 +36,21 @@ NOTICE_SECONDS = 5.0
 """After so long without an answer, the user is told what this run waits for."""
 TAKE_BACK_SECONDS = 180.0
 """How long a host may take to undo the changes of a dead run, before it gives the lock."""
+_RESTARTING = """\
+marker=$1
+shift
+[ ! -d "${marker%/*}" ] || exec flock -s -o "$marker" "$@"
+exec "$@"
+"""
+
+
+def do_restarting(writer: Writer, change: Change) -> None:
+    """Run a command that stops or restarts the engine. It goes on if this run dies, and the next run that
+    locks the host waits for its end: facts that are gathered meanwhile are outdated at once."""
+    try:
+        writer.do(change_script(_RESTARTING, f"{PATH}.restart", *change.words, stdin=change.stdin))
+    except CommandFailed as e:
+        raise CommandFailed(str(change), e.status, e.output, host=e.host) from e
 
 
 class Locked(Refused):
@@ -236,12 +251,19 @@ def _refuse_twins(names: Iterable[str], holders: Mapping[str, Holder], run: Run)
 
 
 NEWS = {
+    "ending": "a run that died is still rolling back its changes",
+    "restart": "a run that died is still restarting the engine",
+    "slow": "warning: the engine restart of a run that died has not ended; see `journalctl -u docker`",
     "back": "taking back the unfinished changes of a run that died",
     "stuck": "warning: some changes of a run that died could not be taken back; the next run tries again",
     "left": "warning: a run that died left unfinished changes; the next deployment takes them back first",
 }
 ANSWER = ("answer whether another run has locked it", SILENCE_SECONDS)
-TASKS = {"back": ("take back the changes of a run that died", TAKE_BACK_SECONDS)}
+TASKS = {
+    "back": ("take back the changes of a run that died", TAKE_BACK_SECONDS),
+    "ending": ("finish the rollback", TAKE_BACK_SECONDS),
+    "restart": ("finish the restart", TAKE_BACK_SECONDS),
+}
 """What the host has to do after some of its news, and how long that may take; else `ANSWER`."""
 
 

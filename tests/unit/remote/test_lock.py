@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 from copy import copy
 from itertools import count
 
@@ -18,7 +19,7 @@ from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
 from overweave.remote import undo
 from overweave.remote.audit import Run
-from overweave.remote.lock import NEWS, PATH, TAKE_BACK_SECONDS, Locked, hold
+from overweave.remote.lock import NEWS, PATH, TAKE_BACK_SECONDS, Locked, do_restarting, hold
 from overweave.remote.ssh.silence import SILENCE_SECONDS
 
 
@@ -168,6 +169,51 @@ def test_a_run_that_died_is_taken_back_before_the_next(fleet):
         assert not notes.exists()
     lock.streams.clear()
     held.__exit__(None, None, None)
+
+
+UNTIL_ENDED = ': > "$ROOT/begun"; until [ -e "$ROOT/end" ]; do timeout 0.05 tail -f /dev/null; done; true'
+
+
+def next_run_waits(fleet, news, *, changes=True):
+    """While `UNTIL_ENDED` runs on host a, without --wait-lock."""
+    root = fleet.hosts["a"].root
+
+    def run():
+        with fleet.hold("a", changes=changes):
+            return (root / "end").exists()
+
+    with ThreadPoolExecutor(1) as pool:
+        following = pool.submit(run)
+        try:
+            wait_for(lambda: fleet.said or following.done(), 30, "its first words")
+        finally:
+            (root / "end").touch()
+        assert following.result()
+    assert fleet.said[0] == news
+
+
+@pytest.mark.parametrize("changes", [True, False])
+def test_the_next_run_waits_for_the_engine_restart_of_one_that_died(fleet, changes):
+    host = fleet.hosts["a"]
+    with ThreadPoolExecutor(1) as pool:
+        with fleet.hold("a"):
+            restart = pool.submit(do_restarting, host, change_script(UNTIL_ENDED))
+            wait_for((host.root / "begun").exists, 30, "the restart")
+        next_run_waits(fleet, "a run that died is still restarting the engine", changes=changes)
+        restart.result()
+
+
+def test_the_next_run_waits_for_the_rollback_of_one_that_died_and_not_for_one_that_lives(fleet):
+    host = fleet.hosts["a"]
+    host.path(undo.LINK).parent.mkdir(parents=True)
+    with fleet.hold("a") as held:
+        host.do(undo.write_down(undo.Note("file", UNTIL_ENDED)))
+        held.streams.pop("a").close()
+    wait_for((host.root / "begun").exists, 30, "the rollback")
+    next_run_waits(fleet, "a run that died is still rolling back its changes")
+    assert not host.path(undo.NOTES).exists()
+    with fleet.hold("a"):
+        assert not fleet.is_free("a")
 
 
 def test_what_a_run_before_the_last_boot_left_is_taken_back_first(fleet):

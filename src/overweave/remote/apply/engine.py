@@ -8,6 +8,7 @@ from overweave.core.command import change_script
 from overweave.core.errors import CommandFailed, EngineError, OverweaveError, Refused
 from overweave.core.protocols import Writer, unless_gone
 from overweave.remote.facts.docker_unit import UNIT
+from overweave.remote.lock import do_restarting
 from overweave.remote.steps import ProvideImage, RemoveImage, RestartEngine, UpgradeEngine, is_version
 
 from .gossip import await_forgotten
@@ -34,7 +35,7 @@ def restart_engine(step: RestartEngine, world: World) -> None:
     writer = world.writers[step.host]
     if step.former:
         world.progress(step.host, f"it stays down until the others have forgotten {step.former}: about 40 s")
-        writer.do(change_script(STOP, UNIT, str(RESTART_SECONDS)))
+        do_restarting(writer, change_script(STOP, UNIT, str(RESTART_SECONDS)))
         await_forgotten(step.former, step.peers, world)
     _restart(writer)
 
@@ -42,7 +43,7 @@ def restart_engine(step: RestartEngine, world: World) -> None:
 def _restart(writer: Writer) -> None:
     # reset-failed: the unit allows 3 starts in 60 s and would refuse the fourth (measured).
     try:
-        writer.do(change_script(RESTART, UNIT, str(RESTART_SECONDS)))
+        do_restarting(writer, change_script(RESTART, UNIT, str(RESTART_SECONDS)))
     except CommandFailed as e:
         raise OverweaveError(
             "the engine does not start:\n" + "\n".join(f"    {line}" for line in e.output.splitlines()[-8:]),
@@ -56,7 +57,7 @@ def _restart(writer: Writer) -> None:
 def upgrade_engine(step: UpgradeEngine, world: World) -> None:
     writer = world.writers[step.host]
     try:
-        writer.do(change_script(step.command))
+        do_restarting(writer, change_script(step.command))
     finally:
         writer.engine.hang_up()
     version = ""
