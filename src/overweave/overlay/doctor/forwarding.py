@@ -9,7 +9,7 @@ from outside, so missing rows are a note, and `repair` writes them.
 An address that has only a neighbour row is dead for ever, because then the engine asks nobody.
 
 Rows that were written at the first packet stay when the container goes, since the engine keeps them in
-another list. It then ignores the gossip about the address's next place. Doctor reports these rows and leaves
+another list: see `former_places`. If its journal does not show that list, doctor reports the rows and leaves
 them alone: if somebody deletes them, the engine's entry stays, and for the next container on the host that
 they lead to, which they would have reached, the engine writes only the neighbour row.
 """
@@ -29,6 +29,7 @@ from overweave.remote.gossip.islands import unseen
 from overweave.remote.steps import MendRows, Row
 
 from .fault import Fault
+from .former_places import outdated
 from .places import Place, Places
 
 DOWN = "its containers reach no other host"
@@ -45,6 +46,11 @@ def rows(live: Live, places: Places) -> list[Fault]:
     faults = []
     # Rows to these hosts come with the gossip.
     missing = unseen(live.facts.views)
+    # `former_places` reports these, with a remedy.
+    former = {
+        host: {word for _, gone in outdated(live, places, host) for word in (gone.address, gone.mac)}
+        for host in live.facts.views
+    }
     for network in live.records.networks.values() if live.records else ():
         by_subnet = _by_subnet(network, places)
         known = _maybe_in_use(network.id, places)
@@ -57,7 +63,7 @@ def rows(live: Live, places: Places) -> list[Fault]:
                 own = live.vteps.get(host, "")
                 peers = tuple(p for p in by_subnet[subnet] if not own or is_ipv6(p.vtep) == is_ipv6(own))
                 look = _NamespaceRows(host, network.name, space, device, peers)
-                faults += look.faults(known, places.others)
+                faults += look.faults(known.union(former.get(host, ())), places.others)
                 if device.up:
                     faults += look.without_neighbour_row(without=missing.get(host, ()))
     return faults

@@ -25,6 +25,7 @@ from overweave.remote.steps import (
     RestartEngine,
     Stage,
     Step,
+    TellLeft,
     UnlockSwarm,
     make_plan,
 )
@@ -76,7 +77,7 @@ def plan_repair(
         Stage("locked managers", _of_kind(steps, UnlockSwarm, lambda s: s.host)),
         Stage("gossip", gossip),
         Stage("addresses", holds),
-        Stage("rows", _by_namespace(rows)),
+        Stage("rows", (*_of_kind(steps, TellLeft, lambda s: s), *_by_namespace(rows))),
         Stage("stale endpoints", disconnects),
         Stage("addresses that stay", _reserved_again(live, disconnects)),
         Stage("left devices", devices),

@@ -12,7 +12,7 @@ from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
 from overweave.remote.apply.world import Done, World
 from overweave.remote.facts.live import Live
-from overweave.remote.steps import InstallTunnel, JoinGossip, MendRows, Plan, Stage, Step, make_plan
+from overweave.remote.steps import InstallTunnel, JoinGossip, MendRows, Plan, Stage, Step, TellLeft, make_plan
 
 from .bring_back import plan_return
 from .examine import examine
@@ -58,7 +58,7 @@ def mend_rows(session: Session, world: World) -> Plan:
 
 
 def _is_of_rows(stage: Stage) -> bool:
-    return all(isinstance(step, JoinGossip | MendRows) for step in stage.steps)
+    return all(isinstance(step, JoinGossip | MendRows | TellLeft) for step in stage.steps)
 
 
 def next_plan(
