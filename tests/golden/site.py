@@ -615,6 +615,7 @@ class Site:
                 assert step.address == box.at
                 self._join(box, manager=True)
                 self.pool = step.pool or "10.0.0.0/8"
+                box.member |= {"pools": (self.pool,)}
                 first = f"{self.pool.partition('/')[0]}/24"
                 self.shared = self.shared | {"ingress": ["overlay", "swarm", [first], {}, False]}
             case ResizeIngress():

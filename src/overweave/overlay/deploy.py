@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from overweave.core.errors import OverweaveError, refuse
@@ -57,7 +57,7 @@ def deploy(
     checked, facts = preflight(session, replace_network=replace_network)
     make = partial(make_deployment, session, replace_network=replace_network, batch=batch, about=about)
     plan = first = make(facts, checked=checked)
-    done = Done()
+    surveyed, done = facts, Done()
     if not plan and noted(session, facts):
         return Deployment(plan, done, None, facts)
     # Here, and not above: a run with nothing to do would wait for sixty modules.
@@ -79,7 +79,8 @@ def deploy(
         done.islands = done.islands or applied.islands
         session.fleet = swarm.managed(session.fleet, plan)
         facts = look(session)
-        plan = make(facts)
+        # Without the survey, the next plan would guess at endpoints that the first one has measured.
+        plan = make(replace(facts, survey=surveyed.survey, bottleneck=surveyed.bottleneck))
     if plan:
         raise still_different(plan)
     return Deployment(first, done, proven(session, facts), facts)

@@ -10,6 +10,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Network
 
+from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.known import PRIVATE, SHARED, subnets_of
 
@@ -18,6 +19,8 @@ from .reachable import known
 ENGINES_POOL = IPv4Network("10.0.0.0/8")
 """A swarm takes a /24 from here for each of its networks, unless it has another pool."""
 FIRST_OF_POOL = IPv4Network("10.0.0.0/16")
+FOR_TUNNELS = (ENGINES_POOL, IPv4Network("172.16.0.0/16"))
+"""Engines use the other private ranges for their local networks."""
 BRIDGE_PREFIXES = (22, 24)
 """The best length first: a Linux bridge has 1023 ports, and a /22 has an address for each."""
 POOL_PREFIXES = (12, 14, 16, 20)
@@ -100,9 +103,11 @@ def free_bridge_subnet(facts: FleetFacts, also: Iterable[IPv4Network] = ()) -> I
 
 def free_tunnel_subnet(facts: FleetFacts, length: int) -> IPv4Network | None:
     """A subnet for the hosts' addresses in their tunnel; None if nothing is free."""
-    pool = facts.fleet.swarm.pool
-    # Engines use the other private ranges for their local networks.
-    return _choose(facts, (ENGINES_POOL,), (length,), distances=DISTANCES[1:], also=[pool] if pool else ())
+    engines = (host.engine for host in facts.hosts.values())
+    running = {pool for engine in engines if isinstance(engine, Engine) for pool in engine.member.pools}
+    pools = [IPv4Network(pool) for pool in running if ":" not in pool]
+    pools += [facts.fleet.swarm.pool] if facts.fleet.swarm.pool else []
+    return _choose(facts, FOR_TUNNELS, (length,), distances=DISTANCES[1:], also=pools)
 
 
 def free_overlay_subnet(

@@ -175,6 +175,7 @@ def _limit(limit: Limit, everybody: tuple[str, ...]) -> Text:
 
 
 TITLES = {
+    "tunnel": "tunnel limit",
     "mtu": "MTU limit",
     "cpu": "CPU limit",
     "offload": "offload limit",

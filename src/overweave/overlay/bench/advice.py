@@ -6,16 +6,23 @@ from collections.abc import Collection, Mapping
 
 from overweave.remote.facts.tuning import LinkSettings
 
-from .figures import Benchmark, Limit
+from .figures import USER_SPACE, Benchmark, Limit
 from .settings import WHY, candidates, left_alone
 
 JUMBO = 9000
+KERNEL_MODULE = (
+    "boot a kernel in which `modprobe wireguard` works (Linux 5.6 or later, with its modules); the tunnel "
+    "then uses it by itself"
+)
 
 
 def advice(
     result: Benchmark, links: Mapping[str, LinkSettings], tried: Collection[str] = ()
 ) -> tuple[Limit, ...]:
     """``tried`` are the kinds of settings that have just had their trial."""
+    if slow := tuple(host for host, device in result.devices.items() if device.tunnel == USER_SPACE):
+        # No setting of an interface makes up for that.
+        return (Limit("advice", KERNEL_MODULE, slow),)
     hosts: dict[str, list[str]] = {}
     for kind, steps in candidates(links).items():
         if kind not in tried:

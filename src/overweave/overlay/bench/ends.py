@@ -14,11 +14,12 @@ from overweave.core.model import Fleet
 from overweave.core.protocols import Reader
 from overweave.overlay import anchor
 from overweave.overlay.addresses import Advertise
+from overweave.overlay.tunnel.interface import in_user_space
 from overweave.remote.facts import namespaces
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.parsing import text, whole
 
-from .figures import Device
+from .figures import KERNEL, USER_SPACE, Device
 from .limits import features
 
 FEATURES = 'command -v ethtool >/dev/null && ethtool -k "$1"'
@@ -70,7 +71,9 @@ def find_ends(reader: Reader, fleet: Fleet, facts: HostFacts, advertise: Adverti
     if link is None:
         raise no_anchor(fleet, name)
     enabled = features(offloads.stdout) if offloads.ok else None
-    return End(advertise.address, inner, pid, Device(advertise.interface, advertise.mtu, link.mtu, enabled))
+    tunnel = "" if not fleet.tunnel else USER_SPACE if in_user_space(facts) else KERNEL
+    device = Device(advertise.interface, advertise.mtu, link.mtu, enabled, tunnel)
+    return End(advertise.address, inner, pid, device)
 
 
 def container_end(raw: Mapping[str, Any], network: str) -> tuple[int, str]:

@@ -14,6 +14,7 @@ ONE, MANY, REQUESTS, DATAGRAMS = "one", "many", "requests", "datagrams"
 MEASURES = (ONE, MANY, REQUESTS, DATAGRAMS)
 """One TCP stream, several at once, small requests and replies on one TCP connection, and as datagrams."""
 RATES = (ONE, MANY, REQUESTS)
+KERNEL, USER_SPACE = "kernel", "user space"
 
 
 @dataclass(frozen=True)
@@ -89,18 +90,19 @@ class Measured:
 @dataclass(frozen=True)
 class Device:
     """The interface by which a host's packets leave. ``inner_mtu`` is that of a container. ``features`` come
-    from ``ethtool -k``, None without it."""
+    from ``ethtool -k``, None without it. ``tunnel`` says where WireGuard runs, "" without a tunnel."""
 
     interface: str
     mtu: int
     inner_mtu: int
     features: Mapping[str, bool] | None = None
+    tunnel: str = ""
 
 
 @dataclass(frozen=True)
 class Limit:
-    """Something that keeps the overlay from being faster. ``kind`` is mtu, cpu, offload or unknown; or
-    advice, for what to do about it."""
+    """Something that keeps the overlay from being faster. ``kind`` is tunnel, mtu, cpu, offload or unknown;
+    or advice, for what to do about it."""
 
     kind: str
     text: str

@@ -1,4 +1,4 @@
-"""Finds what keeps an overlay from being as fast as its underlay: MTU, offloads, processors. Pure.
+"""Finds what keeps an overlay from being as fast as its underlay: tunnel, MTU, offloads, processors. Pure.
 
 Offloads: https://docs.kernel.org/networking/segmentation-offloads.html. If a device
 can't cut VXLAN packets itself, a processor has to. That is the usual reason for a slow overlay on fast links.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from .figures import MANY, ONE, OVERLAY, Device, Limit, Measured, middle
+from .figures import MANY, ONE, OVERLAY, USER_SPACE, Device, Limit, Measured, middle
 
 ENOUGH = 0.9
 """Share of the underlay's rate that an overlay should reach. Below that, there is a reason to find."""
@@ -41,16 +41,18 @@ def limits(pairs: Sequence[Measured], devices: Mapping[str, Device]) -> tuple[Li
     slow = share is not None and share < ENOUGH
     mtu = list(_mtu_limits(devices))
     cpu = list(_processor_limits(pairs, devices))
-    offload = list(_offload_limits(devices)) if slow else []
+    tunnel = list(_tunnel_limits(devices, slow=slow))
+    # Offloads of VXLAN and TCP don't apply to encrypted packets.
+    offload = list(_offload_limits(devices)) if slow and not tunnel else []
     best = min((best_share(device) for device in devices.values()), default=1.0)
     unknown = []
-    if share is not None and share < ENOUGH * best and not cpu and not offload:
+    if share is not None and share < ENOUGH * best and not (tunnel or cpu or offload):
         why = (
             f"the overlay carries {share:.2f} of what the underlay does, and neither MTU, offloads nor "
             "processors explain it"
         )
         unknown = [Limit("unknown", why)]
-    return (*mtu, *cpu, *offload, *unknown)
+    return (*tunnel, *mtu, *cpu, *offload, *unknown)
 
 
 def _median(pairs: Sequence[Measured], name: str) -> float | None:
@@ -61,6 +63,14 @@ def best_share(device: Device) -> float:
     """The share of the underlay's rate that the overlay could reach if only the wire limited it."""
     overlay_share = (device.inner_mtu - HEADERS) / (device.inner_mtu + ENCAPSULATION + FRAME)
     return overlay_share / ((device.mtu - HEADERS) / (device.mtu + FRAME))
+
+
+def _tunnel_limits(devices: Mapping[str, Device], *, slow: bool) -> Iterator[Limit]:
+    if hosts := tuple(host for host, device in devices.items() if device.tunnel == USER_SPACE):
+        text = "WireGuard runs in user space (wireguard-go), which is many times slower than in a kernel"
+        yield Limit("tunnel", text, hosts)
+    elif slow and (hosts := tuple(host for host, device in devices.items() if device.tunnel)):
+        yield Limit("tunnel", "a processor encrypts every packet", hosts)
 
 
 def _mtu_limits(devices: Mapping[str, Device]) -> Iterator[Limit]:
@@ -74,7 +84,8 @@ def _mtu_limits(devices: Mapping[str, Device]) -> Iterator[Limit]:
             f"at best {share:.2f} of it"
         )
         spare = mtu - ENCAPSULATION - inner
-        if spare > 0:
+        # A tunnel needs room of its own, and the path below it may be narrower than the interfaces.
+        if spare > 0 and not devices[hosts[0]].tunnel:
             text += (
                 f"; packets could be {spare} bytes larger: `fab deploy-overlay --mtu {mtu} --replace-network`"
             )

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from overweave.core.engine_versions import version
-from overweave.core.findings import Finding, error, warning
+from overweave.core.findings import Finding, error, note, warning
 from overweave.core.model import WIREGUARD_OVERHEAD
 from overweave.overlay.addresses import underlay_addresses
-from overweave.overlay.network import existing_overlay, underlay_mtu
 from overweave.overlay.tunnel.move import is_outside
+from overweave.overlay.tunnel.mtu import WIREGUARD_OVERHEAD_IPV4, largest_inner_packet
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import some
@@ -81,25 +81,29 @@ def hosts(facts: FleetFacts) -> list[Finding]:
 
 
 def split_packets(facts: FleetFacts) -> list[Finding]:
-    """An overlay whose full packets are too large for the cards below the tunnel."""
-    fleet = facts.fleet
-    if not fleet.tunnel:
+    """A tunnel whose full packets are too large for the interfaces or the paths below it."""
+    tunnel, own = facts.fleet.tunnel, underlay_addresses(facts)[0]
+    if not tunnel or not own:
         return []
-    network, cards = existing_overlay(facts), underlay_addresses(facts)[0]
-    if network is None or not cards:
+    name = min(own, key=lambda host: own[host].mtu)
+    mtu, where = own[name].mtu, f"{own[name].interface} of {name}"
+    if (path := facts.bottleneck) and path.mtu < mtu:
+        mtu, where = path.mtu, f"the path from {path.source} to {path.target}"
+    size = largest_inner_packet(facts)
+    if size + WIREGUARD_OVERHEAD_IPV4 <= mtu:
         return []
-    name = min(cards, key=lambda host: cards[host].mtu)
-    card = cards[name]
-    fits = card.mtu - WIREGUARD_OVERHEAD
-    if underlay_mtu(network) <= fits:
-        return []
-    return [
-        warning(
-            "tunnel.mtu",
-            f"network {network.name} has the MTU {underlay_mtu(network)}, and {fits} fit into one packet of "
-            f"the tunnel on {card.interface} of {name}",
-            matters="full packets travel as two, which is slower, and some routers drop those",
-            fix="when no container is on it: `fab deploy-overlay --replace-network "
-            f"--mtu {fits if fleet.tunnel.keeping else card.mtu}`",
-        )
-    ]
+    fits = mtu - WIREGUARD_OVERHEAD
+    wanted = fits if tunnel.keeping else mtu
+    what = f"network {facts.fleet.network.name}" if tunnel.keeping else "the tunnel"
+    seen = f"{what} has the MTU {size}, and {fits} fit into one packet on {where} (MTU {mtu})"
+    fix = f"when no container is on the network: `fab deploy-overlay --replace-network --mtu {wanted}`"
+    if facts.fleet.network.mtu:
+        fix += "; change `network: mtu:` in the inventory, too, if it is there"
+    if tunnel.keeping and size <= mtu and not is_outside(facts):
+        # The move has warned of it, and its proof has shown that the fragments arrive.
+        matters = "full packets travel as two, as in every overlay that was encrypted while it ran"
+        return [note("tunnel.mtu", seen, matters=matters, fix=f"none is needed. For more speed, {fix}")]
+    # Each fragment has an IP header of its own.
+    fragments = -(-(size + WIREGUARD_OVERHEAD_IPV4 - 20) // (mtu - 20))
+    matters = f"a full packet travels as {fragments} fragments, which is slower, and some routers drop those"
+    return [warning("tunnel.mtu", seen, matters=matters, fix=fix)]

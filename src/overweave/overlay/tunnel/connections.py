@@ -46,12 +46,16 @@ class Connections:
 
 
 def connections(facts: FleetFacts) -> Connections:
-    """As they are, if every host reaches every other one; else as the survey has it. Without one, every host
-    is taken to reach the others at their own addresses."""
+    """As they are, if every host reaches every other one; else as the survey has it. Without one, hosts keep
+    the endpoints that they have, and reach new hosts at their own addresses."""
     if not facts.survey and (entries := connected(facts)):
         return Connections(entries)
     names = facts.fleet.names
-    reached = facts.survey.reached if facts.survey else _own_endpoints(facts)
+    reached = (
+        facts.survey.reached
+        if facts.survey
+        else keeping_known(facts, _own_endpoints(facts), facts.fleet.names)
+    )
     pairs = [(a, b) for at, a in enumerate(names) for b in names[at + 1 :]]
     apart = [pair for pair in pairs if pair not in reached and pair[::-1] not in reached]
     relayed = _choose_relays(names, apart)
@@ -91,14 +95,18 @@ def _advertised(facts: FleetFacts) -> dict[str, str]:
 
 def as_reached_before(facts: FleetFacts) -> FleetFacts:
     """The facts with a survey that repeats what the hosts have noted of each other."""
+    return replace(facts, survey=Survey(noted_endpoints(facts)))
+
+
+def noted_endpoints(facts: FleetFacts) -> dict[Pair, str]:
+    """The HOST:PORT at which the tunnel of one host looks for another."""
     names = {str(own.ip): name for name, own in tunnel_interfaces(facts.fleet, facts.hosts).items()}
-    reached = {
+    return {
         (name, names[entry.allowed[0]]): entry.endpoint
         for name in facts.fleet.names
         for entry in facts.hosts[name].tunnel.entries
         if entry.endpoint and entry.allowed[0] in names
     }
-    return replace(facts, survey=Survey(reached))
 
 
 def connected(facts: FleetFacts) -> dict[str, tuple[Entry, ...]] | None:
@@ -117,27 +125,71 @@ def connected(facts: FleetFacts) -> dict[str, tuple[Entry, ...]] | None:
         ways = {both: e for e in tunnel.entries for both in zip(e.allowed, e.advertised, strict=False)}
         for other, address in addresses.items():
             entry = ways.get((address, advertised[other]))
-            if other != name and not (entry and _is_valid(facts, entry, names.get(entry.key, ""))):
+            if other != name and not (entry and _is_valid(facts, name, entry, names.get(entry.key, ""))):
                 return None
         entries[name] = tuple(replace(e, host=names.get(e.key, e.host)) for e in tunnel.entries)
     return entries
 
 
-def _is_valid(facts: FleetFacts, entry: Entry, peer: str) -> bool:
-    """Whether an entry can lead to ``peer``, a host of the fleet, or "" for another one."""
+def _is_valid(facts: FleetFacts, name: str, entry: Entry, peer: str) -> bool:
+    """Whether an entry of a host can lead to ``peer``, a host of the fleet, or "" for another one."""
     if not peer:
         # Only a relay stands for more than itself. What had this address before has another key.
         return len(entry.allowed) > 1
-    given = facts.fleet.host(peer).endpoint
-    if entry.endpoint == given:
-        return True
-    host, _, port = entry.endpoint.rpartition(":")
-    if not facts.fleet.tunnel or port != str(facts.fleet.tunnel.port):
+    if _is_outdated(facts, entry, peer):
         return False
-    if facts.hosts[peer].interfaces.holding(host):
+    other, tunnel = facts.hosts[peer], facts.hosts[name].tunnel
+    at = entry.endpoint.rpartition(":")[0]
+    if entry.endpoint == facts.fleet.host(peer).endpoint or other.interfaces.holding(at):
         return True
-    # A public address may belong to the router in front of it.
-    return not given and bool(ipv4(host)) and IPv4Address(host).is_global
+    # The address may belong to a router in front of the peer.
+    at_router = at == other.reached_at or (ipv4(at) and IPv4Address(at).is_global)
+    if at_router and entry.endpoint == endpoint(facts.fleet, peer, at):
+        return True
+    running = tunnel.peer_for(entry.allowed[0])
+    return bool(
+        running and tunnel.answers(running) and not has_moved(other, entry.endpoint, running.endpoint)
+    )
+
+
+def _is_outdated(facts: FleetFacts, entry: Entry, peer: str) -> bool:
+    """Whether the inventory or the peer itself shows that an entry has the wrong endpoint."""
+    other, given = facts.hosts[peer], facts.fleet.host(peer).endpoint
+    if entry.endpoint == given:
+        return False
+    at, _, port = entry.endpoint.rpartition(":")
+    wanted = facts.fleet.tunnel.port if facts.fleet.tunnel else 0
+    if other.interfaces.holding(at):
+        return port != str(wanted)
+    settings = other.tunnel.settings
+    return bool(given) or settings is None or settings.port != wanted or _is_on_link(other, at)
+
+
+def _is_on_link(host: HostFacts, address: str) -> bool:
+    """Whether an address is in a subnet of the host, as the outer address of its router is not."""
+    subnets = (a.network for i in host.interfaces.all if not i.is_dockers for a in i.addresses)
+    return bool(ipv4(address)) and any(IPv4Address(address) in subnet for subnet in subnets)
+
+
+def keeping_known(
+    facts: FleetFacts, reached: Mapping[Pair, str], guessed: Collection[str]
+) -> dict[Pair, str]:
+    """``reached``, in which the endpoints to and from some hosts are only ``guessed``. What the hosts'
+    tunnels have takes the place of a guess, unless it is outdated."""
+    names = {str(own.ip): name for name, own in tunnel_interfaces(facts.fleet, facts.hosts).items()}
+    kept = dict(reached)
+    for name in facts.fleet.names:
+        for entry in facts.hosts[name].tunnel.entries:
+            peer, *relayed = (names.get(address, "") for address in entry.allowed)
+            if not peer:
+                continue
+            known = dict.fromkeys(filter(None, relayed), "")
+            if not _is_outdated(facts, entry, peer):
+                known[peer] = entry.endpoint
+            for other, at in known.items():
+                if (name in guessed or other in guessed) and facts.hosts[other].tunnel.settings:
+                    kept[name, other] = at
+    return {pair: at for pair, at in kept.items() if at}
 
 
 def lost_address(facts: FleetFacts, names: Collection[str]) -> str:
@@ -204,7 +256,9 @@ def refuse_part(facts: FleetFacts) -> None:
 def has_moved(host: HostFacts, noted: str, seen: str) -> bool:
     """A host may answer from another one of its addresses, and a name is looked up again."""
     old = ipv4(noted.rpartition(":")[0])
-    return bool(old) and old != seen.rpartition(":")[0] and not host.interfaces.holding(old)
+    # A router may forward one of its addresses, and send from another.
+    forwarded = old == host.reached_at and not _is_on_link(host, old)
+    return bool(old) and old != seen.rpartition(":")[0] and not (forwarded or host.interfaces.holding(old))
 
 
 def is_stale(facts: FleetFacts) -> bool:

@@ -109,9 +109,14 @@ def tunnel_mtu(facts: FleetFacts, sizes: Iterable[int]) -> int:
         return min(there or sizes, default=1500)
     if there and not fleet.network.mtu:
         return min(there)
-    measured = facts.survey.mtu if facts.survey else None
+    measured = facts.bottleneck.mtu if facts.bottleneck else None
     below = fleet.network.mtu or min([*sizes, *([measured] if measured else [])], default=1500)
     return below - WIREGUARD_OVERHEAD
+
+
+def in_user_space(host: HostFacts) -> bool:
+    """Whether wireguard-go runs a host's tunnel, or would. It is many times slower than the kernel."""
+    return not host.tunnel.tools.kernel
 
 
 def is_up(host: HostFacts) -> bool:

@@ -16,10 +16,12 @@ from overweave.remote.facts.between import measure
 from overweave.remote.facts.between.paths import Listen, PairFacts
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.parsing import ipv4, number
 from overweave.remote.facts.survey import Survey
 from overweave.remote.packages import why_uninstallable
 
-from .connections import Pair, endpoint
+from .connections import Pair, endpoint, keeping_known, noted_endpoints
+from .mtu import with_bottleneck
 from .phases import missing_packages
 
 FIND = 'for name; do echo "$name $(getent ahostsv4 "$name" | sed -n "1s/ .*//p")"; done'
@@ -31,41 +33,45 @@ def look_before_tunnel(session: Session, facts: FleetFacts) -> FleetFacts:
     packages: dict[str, str] = {}
     found: dict[str, Mapping[str, str]] = {}
     measured: list[PairFacts] = []
+    candidates = _outer_endpoints(facts)
 
     def look_at(what: str) -> None:
         if what == INSTALLABLE:
             packages.update(_try_packages(session, facts))
         elif what == NAMES:
-            found.update(_look_up_endpoints(session))
+            found.update(_look_up_endpoints(session, candidates[0]))
         else:
             measured.append(_measure(session, facts))
 
     each((INSTALLABLE, NAMES, PATHS), look_at, cancel=session.cancel).all()
     (own,) = measured
-    reached = _reached(facts, own, {name: end.address for name, end in own.ends.items()})
+    reached = _reached(
+        facts, own, {name: f"{end.address}:{_port(facts).number}" for name, end in own.ends.items()}
+    )
     addresses = {name: address for by_name in found.values() for name, address in by_name.items() if address}
-    routers = _routers(facts, addresses)
-    if any((a, b) not in reached for b in routers for a in own.ends if a != b):
-        session.progress("", "looking for hosts behind routers")
-        behind = _measure(session, facts, routers=routers)
-        reached = _reached(facts, behind, {name: address for name, (address, _) in routers.items()}) | reached
-    sizes = [
-        path.underlay.largest
-        for path in own.paths.values()
-        if path.underlay and path.underlay.largest and path.underlay.arrived >= path.underlay.sent
-    ]
+    for endpoints in candidates:
+        routers = _routers(endpoints, addresses)
+        if any((a, b) not in reached for b in routers for a in own.ends if a != b):
+            session.progress("", "looking for hosts behind routers")
+            behind = _measure(session, facts, routers=routers)
+            reached = _reached(facts, behind, {name: endpoints[name] for name in routers}) | reached
+    unmeasured = {name: end.lost for name, end in own.ends.items() if end.lost}
+    # For a host that was not measured, the inventory's endpoint is a better guess than its own address.
+    for a, b in reached:
+        if (a in unmeasured or b in unmeasured) and facts.fleet.host(b).endpoint:
+            reached[a, b] = facts.fleet.host(b).endpoint
+    given = {host.endpoint.rpartition(":")[0] for host in facts.fleet.hosts}
     survey = Survey(
-        reached,
-        unmeasured={name: end.lost for name, end in own.ends.items() if end.lost},
-        mtu=min(sizes, default=None),
+        keeping_known(facts, reached, unmeasured),
+        unmeasured=unmeasured,
         uninstallable=packages,
         unresolved={
             host: names
             for host, by_name in found.items()
-            if (names := tuple(name for name, address in by_name.items() if not address))
+            if (names := tuple(name for name, address in by_name.items() if not address and name in given))
         },
     )
-    return replace(facts, survey=survey, pairs=replace(own, paths={}))
+    return with_bottleneck(session, replace(facts, survey=survey, pairs=replace(own, paths={})))
 
 
 def _measure(
@@ -103,26 +109,36 @@ def _reached(facts: FleetFacts, measured: PairFacts, at: Mapping[str, str]) -> d
     pairs = ((a, b) for a in measured.ends for b in at if a != b)
     port = _port(facts)
     return {
-        (a, b): f"{at[b]}:{port.number}"
-        if at[b] == measured.ends[b].address
-        else endpoint(facts.fleet, b, at[b])
+        (a, b): at[b]
         for a, b in pairs
         if {a, b} & lost or ((path := measured.paths.get((a, b))) and path.ports.get(port) == "ok")
     }
 
 
-def _routers(facts: FleetFacts, found: Mapping[str, str]) -> dict[str, tuple[str, int]]:
-    """Where to look for hosts that may be behind a router: at the inventory's endpoint, else where ssh
-    reaches them."""
-    routers = {}
+def _outer_endpoints(facts: FleetFacts) -> tuple[dict[str, str], dict[str, str]]:
+    """Where to look for hosts that may be behind a router, first and then: at the inventory's endpoint; else
+    where the tunnel has them already, and where ssh reaches them."""
+    noted: dict[str, str] = {}
+    for (_, name), at in noted_endpoints(facts).items():
+        if not facts.hosts[name].interfaces.holding(at.rpartition(":")[0]):
+            noted.setdefault(name, at)
+    outer = {}
     for host in facts.fleet.hosts:
-        facts_of_host = facts.hosts[host.name]
-        at, _, port = host.endpoint.rpartition(":")
-        address = found.get(at, at) if at else facts_of_host.reached_at
-        if not re.fullmatch(r"[0-9.]+", address) or IPv4Address(address).is_loopback:
-            continue
-        if at or not facts_of_host.interfaces.holding(address):
-            routers[host.name] = (address, int(port) if at else _port(facts).number)
+        its = facts.hosts[host.name]
+        if host.endpoint or not its.interfaces.holding(its.reached_at):
+            outer[host.name] = endpoint(facts.fleet, host.name, its.reached_at)
+    first = outer | {name: at for name, at in noted.items() if not facts.fleet.host(name).endpoint}
+    return first, {name: at for name, at in outer.items() if at != first[name]}
+
+
+def _routers(endpoints: Mapping[str, str], found: Mapping[str, str]) -> dict[str, tuple[str, int]]:
+    """The endpoints that can be probed, as IPv4 address and port. ``found`` has the addresses of names."""
+    routers = {}
+    for name, outer in endpoints.items():
+        at, _, port = outer.rpartition(":")
+        address = ipv4(found.get(at, at))
+        if address and not IPv4Address(address).is_loopback and (at_port := number(port)):
+            routers[name] = (address, at_port)
     return routers
 
 
@@ -139,10 +155,9 @@ def _try_packages(session: Session, facts: FleetFacts) -> dict[str, str]:
     return {name: why for name, why in reasons.items() if why}
 
 
-def _look_up_endpoints(session: Session) -> dict[str, dict[str, str]]:
-    """The addresses of the inventory's endpoints that are names, as each host finds them; "" for none."""
-    hosts = session.fleet.hosts
-    at = {host.name: host.endpoint.rpartition(":")[0] for host in hosts if host.endpoint}
+def _look_up_endpoints(session: Session, endpoints: Mapping[str, str]) -> dict[str, dict[str, str]]:
+    """The addresses of the hosts' endpoints that are names, as each host finds them; "" for none."""
+    at = {name: outer.rpartition(":")[0] for name, outer in endpoints.items()}
     names = {name: address for name, address in at.items() if re.search("[A-Za-z]", address)}
     if not names:
         return {}

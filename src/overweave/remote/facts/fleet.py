@@ -9,6 +9,7 @@ from functools import cached_property
 from overweave.core.errors import NoWayToPorts
 from overweave.core.model import Fleet
 from overweave.remote.certificates import Issuer
+from overweave.remote.facts.between.path_mtu import Bottleneck
 from overweave.remote.facts.between.paths import PairFacts
 from overweave.remote.facts.store.external import External
 from overweave.remote.facts.store.remembered import Remembered
@@ -55,6 +56,8 @@ class FleetFacts:
       the store is to run as a service.
     - ``survey`` says how the hosts reach each other. It is filled for preflight while they have no tunnel and
       are to get one; ``pairs`` has no paths then.
+    - ``bottleneck``, for preflight and doctor, is the narrowest path below the tunnel, if it carries less
+      than the hosts' interfaces and the tunnel would send.
     - ``swarm`` is the swarm as one of its managers sees it, None if none of the hosts is a manager.
     """
 
@@ -72,6 +75,7 @@ class FleetFacts:
     programs: Mapping[str, str] = field(default_factory=dict)
     swarm: SwarmFacts | None = None
     survey: Survey | None = None
+    bottleneck: Bottleneck | None = None
 
     def with_fleet(self, fleet: Fleet) -> FleetFacts:
         """The same facts for a fleet that should be different."""

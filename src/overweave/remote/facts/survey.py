@@ -12,13 +12,11 @@ class Survey:
 
     - ``reached`` has the HOST:PORT at which the first of two hosts reached the second one.
     - ``unmeasured`` says why hosts did not take part.
-    - ``mtu`` is the size in bytes of the largest packet that passed everywhere, None if nobody knows.
     - ``uninstallable`` has the hosts whose package manager does not get what the tunnel needs, and its words.
     - ``unresolved`` has the names of endpoints that a host can't look up.
     """
 
     reached: Mapping[tuple[str, str], str]
     unmeasured: Mapping[str, str] = field(default_factory=dict)
-    mtu: int | None = None
     uninstallable: Mapping[str, str] = field(default_factory=dict)
     unresolved: Mapping[str, tuple[str, ...]] = field(default_factory=dict)

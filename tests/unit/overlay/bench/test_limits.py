@@ -2,7 +2,20 @@
 
 from __future__ import annotations
 
-from overweave.overlay.bench.figures import OVERLAY, UNDERLAY, Busy, Device, Flow, Limit, Measured, Plane
+from overweave.overlay.bench.advice import advice
+from overweave.overlay.bench.figures import (
+    KERNEL,
+    OVERLAY,
+    UNDERLAY,
+    USER_SPACE,
+    Benchmark,
+    Busy,
+    Device,
+    Flow,
+    Limit,
+    Measured,
+    Plane,
+)
 from overweave.overlay.bench.limits import FEATURES, features, limits
 
 ETHTOOL = """\
@@ -103,3 +116,14 @@ def test_what_nothing_explains_is_said():
 def test_where_nothing_was_measured_only_packets_are_told():
     nothing = [Measured("a", "b", {OVERLAY: Plane(), UNDERLAY: Plane()})]
     assert kinds(limits(nothing, {"a": PLAIN})) == [("mtu", ("a",))]
+
+
+def test_a_tunnel_in_user_space_is_the_cause_and_no_offload_is_blamed():
+    off = dict.fromkeys(ALL_ON, False)
+    devices = {"a": Device("eth0", 1500, 1370, off, KERNEL), "b": Device("eth0", 1500, 1370, off, USER_SPACE)}
+    found = limits(measured(0.02), devices)
+    assert kinds(found) == [("tunnel", ("b",)), ("mtu", ("a", "b"))]
+    assert "user space" in found[0].text
+    assert "could be" not in found[1].text, "the tunnel needs those bytes"
+    result = Benchmark("overweave", ("a", "b"), (), devices, 1, 1, limits=found)
+    assert [(one.hosts, "modprobe wireguard" in one.text) for one in advice(result, {})] == [(("b",), True)]

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from ipaddress import IPv4Network
 
 import pytest
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import deploy, deployed
 
 from overweave.core.errors import OverweaveError
+from overweave.core.findings import Severity
 from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.overlay.plan import plan_deployment
 from overweave.overlay.preflight.tunnel_move import split_packets
 from overweave.overlay.tunnel.keys import replace_keys
 from overweave.overlay.tunnel.move import move_out
 from overweave.overlay.tunnel.phases import remove
+from overweave.remote.facts.between.path_mtu import Bottleneck
 from overweave.remote.facts.survey import Survey
 from overweave.remote.steps import PassGate, RouteOverlay
 
@@ -105,11 +108,34 @@ def test_lost_routes_are_written_again():
     ]
 
 
-def test_packets_that_are_split_are_told_until_the_network_is_smaller():
-    (finding,) = split_packets(moved().facts())
-    assert finding.fix.endswith("`fab deploy-overlay --replace-network --mtu 1420`")
+def test_the_move_warns_of_split_packets_and_later_runs_only_note_them():
+    (before,), (after,) = (split_packets(site.facts()) for site in (to_move(), moved()))
+    assert (before.severity, after.severity) == (Severity.WARNING, Severity.NOTE)
+    assert before.fix.endswith("`fab deploy-overlay --replace-network --mtu 1420`")
+    assert after.fix.endswith(before.fix)
     assert split_packets(moved(network={"mtu": 1420}).facts()) == []
     assert split_packets(deployed(inventory_of(3, **TUNNEL)).facts()) == []
+
+
+def test_a_path_that_is_narrower_than_the_network_of_a_moved_overlay_stays_a_warning():
+    (finding,) = split_packets(replace(moved().facts(), bottleneck=Bottleneck(1400, "host1", "host3")))
+    assert finding.severity is Severity.WARNING
+    assert finding.fix.endswith("--mtu 1320`")
+
+
+@pytest.mark.parametrize("known", [{}, {"10.20.0.0/16": "eth0"}])
+def test_the_range_of_a_later_tunnel_is_outside_the_pool_of_the_swarm(known):
+    site = Site(inventory_of(3, backend="swarm", store={}))
+    for number, box in enumerate(site.boxes.values(), 11):
+        box.address = box.reached_at = f"192.168.7.{number}"
+        box.interfaces = {"eth0": [1500, f"{box.address}/24"]}
+        box.routes = {"192.168.7.0/24": "eth0", **known}
+    deploy(site)
+    assert (site.pool == "10.0.0.0/8") == (not known)
+    site.wanted = site.wanted | TUNNEL
+    subnet = site.facts().fleet.tunnel.subnet
+    assert subnet.is_private
+    assert not subnet.overlaps(IPv4Network(site.pool))
 
 
 def test_no_host_gets_a_new_key_while_one_would_miss_it():

@@ -38,6 +38,7 @@ def test_a_manager_that_began_its_swarm():
         remotes=("10.77.77.77:2377",),
         cluster="h0284mg0s55d8yod3wemyo9mn",
         port=4789,
+        pools=("10.0.0.0/8",),
     )
 
 

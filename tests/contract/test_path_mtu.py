@@ -1,0 +1,40 @@
+"""The search for the path MTU, for real: namespaces of this machine stand for hosts."""
+
+from __future__ import annotations
+
+import pytest
+from tests.contract.spaces import ONE, PREFIX, THREE, TWO, must
+
+from overweave.core.parallel import Cancel
+from overweave.core.waiting import SystemClock
+from overweave.remote.facts.between.path_mtu import Bottleneck, find_bottleneck
+
+pytestmark = pytest.mark.lab
+
+
+def bottleneck(spaces, *pairs):
+    cancel = Cancel()
+    endpoints = {(a, b): f"{spaces[b].address}:51820" for a, b in pairs}
+    found = find_bottleneck(
+        spaces, endpoints, port=51820, size=1500, clock=SystemClock(cancel), cancel=cancel
+    )
+    for space in spaces.values():
+        for process in space.processes:
+            process.wait(10)
+    return found
+
+
+def test_a_path_that_drops_large_packets_silently_is_found_without_icmp(spaces):
+    assert bottleneck(spaces, (ONE, TWO), (ONE, THREE)) is None
+    spaces[THREE].do("iptables", "-A", "INPUT", "-p", "icmp", "-j", "DROP")
+    spaces[THREE].do("iptables", "-A", "INPUT", "-m", "length", "--length", "1438:", "-j", "DROP")
+    assert bottleneck(spaces, (ONE, TWO), (ONE, THREE)) == Bottleneck(1437, ONE, THREE)
+
+
+def test_a_host_without_perl_and_a_dead_path_are_left_out(spaces, tmp_path):
+    must("ip", "-n", f"{PREFIX}0", "link", "set", "port2", "down")
+    spaces[THREE].do("iptables", "-A", "INPUT", "-m", "length", "--length", "1438:", "-j", "DROP")
+    for program in ("sh", "cat"):
+        (tmp_path / program).symlink_to(f"/bin/{program}")
+    spaces[THREE].path = str(tmp_path)
+    assert bottleneck(spaces, (ONE, TWO), (ONE, THREE)) is None
