@@ -26,6 +26,7 @@ from .session import Session
 from .swarm_mode.endpoints import control_addresses, routers
 from .tunnel.connections import connected, is_stale
 from .tunnel.move import unrouted
+from .tunnel.mtu import with_bottleneck
 from .tunnel.survey import look_before_tunnel
 
 
@@ -49,7 +50,9 @@ def _with_paths(session: Session, facts: FleetFacts) -> FleetFacts:
         return facts
     if session.fleet.tunnel and (unrouted(facts) or is_stale(facts) or not connected(facts)):
         return look_before_tunnel(session, facts)
-    return replace(facts, pairs=measure_paths(session, facts, mtu=wanted_mtu(facts)))
+    return replace(
+        with_bottleneck(session, facts), pairs=measure_paths(session, facts, mtu=wanted_mtu(facts))
+    )
 
 
 def look_at_machines(session: Session, facts: FleetFacts) -> dict[str, machine.Machine]:

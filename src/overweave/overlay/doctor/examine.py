@@ -5,16 +5,18 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 from overweave.core.errors import DeadlineExceeded
 from overweave.core.findings import Severity
-from overweave.core.parallel import each
+from overweave.core.parallel import each, meanwhile
 from overweave.core.protocols import Clock
 from overweave.core.waiting import wait_until
 from overweave.overlay.addresses import addresses
 from overweave.overlay.look import look
 from overweave.overlay.look_closer import look_at_machines
 from overweave.overlay.session import Session
+from overweave.overlay.tunnel.mtu import with_bottleneck
 from overweave.remote.facts import live
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
@@ -37,14 +39,16 @@ def examine(session: Session) -> tuple[Checkup, Live]:
     """
     started = session.clock.monotonic()
     live = look_at_all(session)
-    # Kernels, firewalls and disks don't change from one look to the next.
+    # Kernels, firewalls, disks and paths don't change from one look to the next.
+    measured = meanwhile(partial(with_bottleneck, session, live.facts))
     machines = look_at_machines(session, live.facts)
-    live = replace(live, facts=replace(live.facts, machines=machines))
+    bottleneck = measured().bottleneck
+    live = replace(live, facts=replace(live.facts, machines=machines, bottleneck=bottleneck))
 
     def again() -> list[Fault]:
         nonlocal live
         live = look_at_all(session, quiet=True)
-        live = replace(live, facts=replace(live.facts, machines=machines))
+        live = replace(live, facts=replace(live.facts, machines=machines, bottleneck=bottleneck))
         return faults(live)
 
     first_look = faults(live)

@@ -58,8 +58,8 @@ OF_A_SWARM: tuple[Check, ...] = (
 )
 TOLD = frozenset({"engine.installed"})
 """Doctor has checks of its own for these."""
-UNSEEN = frozenset({"firewall.rules"})
-"""These notes say that something could not be looked at."""
+SHOWN = frozenset({"firewall.rules", "tunnel.mtu"})
+"""These notes also matter after a deployment."""
 
 
 def preflight_findings(live: Live, places: Places) -> list[Fault]:
@@ -69,5 +69,5 @@ def preflight_findings(live: Live, places: Places) -> list[Fault]:
         Fault(finding)
         for check in checks
         for finding in check(live.facts)
-        if finding.check not in TOLD and (finding.severity is not Severity.NOTE or finding.check in UNSEEN)
+        if finding.check not in TOLD and (finding.severity is not Severity.NOTE or finding.check in SHOWN)
     ]

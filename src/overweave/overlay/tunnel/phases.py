@@ -33,9 +33,10 @@ from overweave.remote.steps import (
 )
 
 from .connections import Connections, as_reached_before, connections, unnamed_peers
-from .interface import is_up, tunnel_interfaces
+from .interface import in_user_space, is_up, tunnel_interfaces
 
 WHY = "the whole overlay goes through it"
+USER_SPACE = "it runs in user space (wireguard-go), which is many times slower than in a kernel"
 MADE = "the deployment created it"
 
 
@@ -111,7 +112,7 @@ def install_tunnels(deployment: Deployment) -> Stage:
         host = deployment.facts.hosts[name]
         tunnel, files = host.tunnel, deployment.files(name)
         if not tunnel.files:
-            why = WHY
+            why = f"{WHY}; {USER_SPACE}" if in_user_space(host) else WHY
         elif tunnel.files != files:
             why = "it differs from what is wanted"
         elif not tunnel.enabled:

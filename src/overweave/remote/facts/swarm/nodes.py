@@ -26,8 +26,8 @@ class Member:
     - ``state`` is the engine's own word: inactive, pending, active, error or locked. ``error`` is the reason.
     - ``address`` is the one that it advertises.
     - ``remotes`` are the managers that it knows, each as ``address:port``.
-    - ``cluster`` is the id of the swarm, and ``port`` the UDP port of its VXLAN, 0 for the usual one. Only a
-      manager knows them.
+    - ``cluster`` is the id of the swarm, and ``port`` the UDP port of its VXLAN, 0 for the usual one.
+      ``pools`` are as in `Cluster`. Only a manager knows them.
     """
 
     state: str = INACTIVE
@@ -38,6 +38,7 @@ class Member:
     error: str = ""
     cluster: str = ""
     port: int = 0
+    pools: tuple[str, ...] = ()
 
     @property
     def there(self) -> bool:
@@ -138,6 +139,7 @@ def parse_member(info: Mapping[str, Json]) -> Member:
         error=one_line(swarm.get("Error") or ""),
         cluster=text(cluster.get("ID") or ""),
         port=whole(cluster.get("DataPathPort") or 0),
+        pools=_pools(cluster),
     )
 
 
@@ -172,8 +174,12 @@ def _cluster(raw: Json) -> Cluster:
         rotating=raw.get("RootRotationInProgress") is True,
         external=one_line(authorities[0].get("URL") or "somebody else", 200) if authorities else "",
         autolock=(spec.get("EncryptionConfig") or {}).get("AutoLockManagers") is True,
-        pools=tuple(str(ip_network(text(pool), strict=False)) for pool in raw.get("DefaultAddrPool") or ()),
+        pools=_pools(raw),
     )
+
+
+def _pools(cluster: Json) -> tuple[str, ...]:
+    return tuple(str(ip_network(text(pool), strict=False)) for pool in cluster.get("DefaultAddrPool") or ())
 
 
 def _authority(raw: Json) -> str:
