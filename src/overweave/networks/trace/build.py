@@ -86,14 +86,20 @@ def narrow(hops: Iterable[Hop]) -> Iterable[Hop]:
         if hop.mtu and carried and hop.mtu < need:
             overhead = f" and {hop.overhead} bytes around them" if hop.overhead else ""
             seen = f"MTU {hop.mtu}: {begin} sends up to {carried} bytes{overhead}; large packets die here"
-            fix = enter(hop.space, f"ip link set {hop.name} mtu {need}")
-            if hop.kind is Kind.UNDERLAY:
-                # Engines take 50 bytes off the option, whatever VXLAN needs.
-                option = hop.mtu - max(0, hop.overhead - VXLAN_OVERHEAD)
-                fix += f", or recreate the network with the MTU option {option}"
-            yield hop.with_problem(Problem(seen, fix))
+            yield hop.with_problem(Problem(seen, _mtu_remedy(hop, need)))
         else:
             yield hop
+
+
+def _mtu_remedy(hop: Hop, need: int) -> str:
+    larger = enter(hop.space, f"ip link set {hop.name} mtu {need}")
+    # Engines take 50 bytes off the option, whatever VXLAN needs.
+    recreate = f"recreate the network with the MTU option {hop.mtu - max(0, hop.overhead - VXLAN_OVERHEAD)}"
+    if hop.kind is Kind.TUNNEL:
+        return f"{recreate}; if `fab doctor` finds that the tunnel's MTU was changed, `fab repair` instead"
+    if hop.tunnel:
+        return f"{recreate}: {hop.name} is a tunnel, and the path below it has no room for more"
+    return f"{larger}, or {recreate}" if hop.kind is Kind.UNDERLAY else larger
 
 
 def size_of(end: End) -> int:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Address, IPv4Interface
 
 from overweave.remote.facts.containers import ContainerFact, Endpoint
@@ -14,6 +14,11 @@ from .model import Hop, Kind, Network, Problem, Space
 
 OWN = "/proc/self/ns/net"
 """The host's own namespace, for a program of the host."""
+
+TUNNELS = frozenset(
+    {"tun", "wireguard", "ovpn", "ovpn-dco", "ppp", "xfrm", "vti", "gre", "gretap", "ipip", "ip6tnl", "sit"}
+)
+"""Kinds of links."""
 
 
 @dataclass(frozen=True)
@@ -114,9 +119,8 @@ def link_hop(
     overhead: int = 0,
 ) -> Hop:
     state = [] if link.up else ["DOWN"]
-    return Hop(
-        kind, space, link.name, what, (*shows, *state), tuple(problems), link.index, link.mtu, overhead
-    )
+    hop = Hop(kind, space, link.name, what, (*shows, *state), tuple(problems), link.index, link.mtu, overhead)
+    return replace(hop, tunnel=link.kind in TUNNELS)
 
 
 def down(link: Link, space: Space, *, carrier: bool = True) -> Iterator[Problem]:

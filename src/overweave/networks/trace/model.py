@@ -74,7 +74,7 @@ class Hop:
     """``what`` explains in a few words what such a hop does. ``shows`` are its addresses and its state.
 
     ``index`` is the link's, 0 for a hop without one. ``mtu`` is in bytes, 0 for none. ``overhead`` are the
-    bytes around a packet there.
+    bytes around a packet there. ``tunnel``: the link wraps its packets, so the path below it sets its MTU.
     """
 
     kind: Kind
@@ -87,6 +87,7 @@ class Hop:
     mtu: int = 0
     overhead: int = 0
     seen: Sighting | None = None
+    tunnel: bool = False
 
     @property
     def ok(self) -> bool:

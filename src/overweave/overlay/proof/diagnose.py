@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from overweave.core.ip import vxlan_overhead
+from overweave.core.model import MTU_OPTION, VXLAN_OVERHEAD
+
 from .agents import Directed
 from .matrix import Cause, Matrix
 from .rules import IN_CLEAR, RULES, UNEXPLAINED, Rule
@@ -105,6 +108,7 @@ def _explain(rule: Rule, where: str, pairs: list[Directed], context: Context) ->
             (context.lost[name] for pair in pairs for name in pair if name in context.lost), "no answer"
         ),
         "largest": _largest(pairs, context),
+        "smaller_mtu": _smaller_mtu(pairs, context),
         "vxlan": context.vxlan,
     }
     return Cause(
@@ -130,3 +134,13 @@ def _hosts_named(where: str, pairs: list[Directed]) -> tuple[str, str]:
 def _largest(pairs: list[Directed], context: Context) -> str:
     known = [context.largest[pair] for pair in pairs if pair in context.largest]
     return f"the underlay carries {min(known)} bytes at most" if known else "the underlay's MTU is smaller"
+
+
+def _smaller_mtu(pairs: list[Directed], context: Context) -> str:
+    if not context.foreign:
+        return "set `network: mtu:` to the smallest on the path and deploy with --replace-network"
+    known = [context.largest[pair] for pair in pairs if pair in context.largest]
+    # Engines take 50 bytes off the option, whatever VXLAN needs.
+    more = max(map(vxlan_overhead, context.vteps.values()), default=VXLAN_OVERHEAD) - VXLAN_OVERHEAD
+    mtu = min(known) - more if known else "BYTES"
+    return f"recreate this network with `-o {MTU_OPTION}={mtu}`, or with `mtu: {mtu}` if `networks:` lists it"

@@ -189,7 +189,7 @@ RULES = (
         "mtu",
         {"+icmp", "-mtu"},
         seen="small packets pass, full-size ones don't: {largest}",
-        fix="set `network: mtu:` to the smallest on the path and deploy with --replace-network",
+        fix="{smaller_mtu}",
         issues=("libnetwork#1021", "libnetwork#2661"),
     ),
     rule(

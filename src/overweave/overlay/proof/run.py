@@ -41,6 +41,7 @@ def prove(
         unseen=unseen(look(session).views if red else facts.views),
         largest=measured.largest,
         vxlan=vxlan_port(facts),
+        foreign=not place.stands,
     )
     matrix = pairs.explained(proven, context, measured.verdicts)
     matrix = replace(matrix, seconds=matrix.seconds + measured.seconds, closed=place.closed)

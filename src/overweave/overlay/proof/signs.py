@@ -36,7 +36,7 @@ class Context:
     for the container of the second after the checks. ``unseen``: the hosts that a host's engine does not see
     in the gossip. ``lost``: why a host took no part. ``down``: hosts whose vxlan device is down. ``largest``:
     bytes of the largest packet that the underlay carries, if that is not enough. ``vxlan``: the UDP port of
-    VXLAN."""
+    VXLAN. ``foreign``: no deployment has made the network, so `network:` in the inventory is not about it."""
 
     vteps: Mapping[str, str]
     rows: Mapping[tuple[str, str], str] = field(default_factory=dict)
@@ -46,6 +46,7 @@ class Context:
     down: frozenset[str] = frozenset()
     largest: Mapping[tuple[str, str], int] = field(default_factory=dict)
     vxlan: int = VXLAN_PORT
+    foreign: bool = False
 
 
 def of_pair(pair: Pair, matrix: Matrix, context: Context) -> frozenset[str]:

@@ -279,6 +279,13 @@ FAULTS = {
         "MTU 1300: eth0 sends up to 1450 bytes; large packets die here",
         f"`{HERE} ip link set vxlan0 mtu 1450` on host1",
     ),
+    "a VPN": (
+        lambda: far(own=with_link(own(2), "eth0", mtu=1280, kind="tun")),
+        (Kind.UNDERLAY, "host2"),
+        "MTU 1280: eth0 sends up to 1450 bytes and 50 bytes around them; large packets die here",
+        "recreate the network with the MTU option 1280: eth0 is a tunnel, and the path below it has no room "
+        "for more",
+    ),
     "a small card": (
         lambda: far(own=with_link(own(2), "eth0", mtu=1400)),
         (Kind.UNDERLAY, "host2"),

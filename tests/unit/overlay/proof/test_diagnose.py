@@ -300,6 +300,11 @@ def test_the_smallest_of_the_largest_packets_is_told_and_a_host_without_an_addre
     assert "from a to 10.0.0.2" in found[0].fix
 
 
+def test_the_inventorys_network_is_no_remedy_for_the_mtu_of_another():
+    (cause,) = of(fleet("ab", lambda a, b: True, red=("mtu",)), largest={("a", "b"): 1280}, foreign=True)
+    assert cause.fix.startswith("recreate this network with `-o com.docker.network.driver.mtu=1280`")
+
+
 def test_a_fault_of_two_kinds_is_two_causes():
     pairs = [pair("a", "b", red=DEAD), pair("b", "a", red=("mtu",))]
     found = of(pairs, rows={("a", "b"): ""})
