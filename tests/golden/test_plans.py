@@ -348,10 +348,10 @@ def test_several_refusals_are_one_error_that_says_all_of_them():
         plan_deployment(site.facts())
     assert caught.value.exit_code == 4
     assert str(caught.value) == (
-        "host2: the engine is in swarm mode, which forbids a cluster store\n"
-        "  -> use it: `--backend swarm`; or, if nobody needs that swarm, `docker swarm leave` there\n"
         "host1 and host2 both have the host name 'host1': engines tell each other apart by host name\n"
-        "  -> give each its own name: `hostnamectl set-hostname NAME` (docker/classicswarm#1573)"
+        "  -> give each its own name: `hostnamectl set-hostname NAME` (docker/classicswarm#1573)\n"
+        "host2: the engine is in swarm mode, which forbids a cluster store\n"
+        "  -> use it: `--backend swarm`; or, if nobody needs that swarm, `docker swarm leave` there"
     )
 
 

@@ -52,7 +52,7 @@ def doctor(
     with run.session(c, **hosts, task="doctor", only_looks=True, goes_on=True) as session:
         checkup, _ = session.look(lambda: examine.examine(session))
         missing = session.not_asked or NotAsked()
-        checkup = replace(checkup, faults=with_silent(checkup.faults, missing))
+        checkup = replace(checkup, faults=with_silent(checkup.faults, missing, session.fleet.control_plane))
         run.show(text.checkup(checkup), data.checkup(checkup) | not_asked.data(missing), json)
         if not checkup.healthy:
             raise Exit(code=UNHEALTHY)

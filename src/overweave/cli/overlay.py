@@ -15,6 +15,7 @@ from overweave.core.not_asked import NotAsked, were_not_asked
 from overweave.overlay import deploy as pipeline
 from overweave.overlay import restarts
 from overweave.overlay.doctor.silent import silent
+from overweave.overlay.layers import folded
 from overweave.overlay.proof.choice import PATIENCE, choose
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
@@ -179,7 +180,8 @@ def preflight(
     ) as session:
         result, _ = session.look(lambda: pipeline.preflight(session, replace_network=replace_network))
         missing = session.not_asked or NotAsked()
-        whole = replace(result, findings=(*silent(missing), *result.findings))
+        unanswered = silent(missing, session.fleet.control_plane)
+        whole = replace(result, findings=tuple(folded((*unanswered, *result.findings))))
         run.show(text.preflight(whole), data.preflight(whole) | not_asked.data(missing), json)
         if not result.passed:
             raise Exit(code=Refused.exit_code)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
-from enum import StrEnum
+from dataclasses import dataclass, field, replace
+from enum import Flag, StrEnum, auto
 
 from .errors import Refused
 
@@ -18,11 +18,31 @@ class Severity(StrEnum):
     NOTE = "note"
 
 
+class Outage(Flag):
+    """What a fault can take away from a host."""
+
+    HOST = auto()
+    """It does not answer at all."""
+    PATH = auto()
+    """No packet of the overlay passes, on any port."""
+    CONTROL = auto()
+    """Its engine does not reach the managers, the store or the gossip."""
+    MEMBER = auto()
+    """Its engine takes no part in the swarm."""
+    DATA = auto()
+    """Packets of its containers don't pass."""
+    SIZE = auto()
+    """Large packets don't pass."""
+
+
 @dataclass(frozen=True)
 class Finding:
     """``check`` is the name of the check, as in ``pairs.vxlan``. ``host`` is "" for the whole fleet; with
     ``peer`` the finding is about the direction from ``host`` to ``peer``. ``matters`` says what would break,
     with the number of the public issue if there is one; ``fix`` is the command or the change that helps.
+
+    The other fields serve `overlay.layers`, which folds ``effects`` into their cause. ``others`` are further
+    hosts that it concerns. ``breaks`` and ``follows`` are None where the name of the check decides.
     """
 
     check: str
@@ -32,6 +52,13 @@ class Finding:
     fix: str = ""
     host: str = ""
     peer: str = ""
+    others: tuple[str, ...] = field(default=(), compare=False)
+    breaks: Outage | None = field(default=None, compare=False)
+    follows: Outage | None = field(default=None, compare=False)
+    effects: tuple[Finding, ...] = field(default=(), compare=False)
+
+    def about(self, others: Iterable[str]) -> Finding:
+        return replace(self, others=tuple(others))
 
     @property
     def where(self) -> str:

@@ -295,6 +295,11 @@ class Fleet:
         return () if self.store.external or self.in_swarm else tuple(host.name for host in self.store_hosts)
 
     @property
+    def control_plane(self) -> tuple[str, ...]:
+        """The hosts that all engines depend on: the managers, or the servers of the store."""
+        return self.managers or self.servers
+
+    @property
     def agents(self) -> tuple[str, ...]:
         """The names of the hosts that run the store as a server or an agent. With several Consul servers that
         is every host, and each engine uses the agent on its own host, because it accepts only one address."""

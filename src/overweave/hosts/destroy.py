@@ -88,7 +88,7 @@ def absent(facts: FleetFacts) -> dict[str, int]:
     else:
         engines = (node.rpartition(":")[0] for node in (facts.store.nodes if facts.store else ()))
         known = dict.fromkeys((*engines, *(a for host in hosts for a in servers_known_to(host))), GOSSIP_PORT)
-    own = {str(a.ip) for host in hosts for i in host.interfaces.all for a in (*i.addresses, *i.addresses6)}
+    own = {address for address in known if any(host.interfaces.holding(address) for host in hosts)}
     own |= {address for host in hosts for address in (host.advertised, member_of(host).address)}
     return {address: known[address] for address in sorted(known.keys() - own) if ip(address)}
 

@@ -20,10 +20,12 @@ from overweave.remote.steps import Plan, ProvideImage
 
 from . import plan as overlay_plan
 from .images import missing_archives
+from .layers import folded
 from .look import look
 from .look_closer import look_closer
 from .plan import plan_deployment
 from .session import Session
+from .tunnel.relays import relays_of
 
 ROUNDS = 6
 """The most plans in a row. One is enough if all engines run, else two."""
@@ -94,6 +96,12 @@ def preflight(session: Session, *, replace_network: bool = False) -> tuple[Prefl
     problems = findings(facts, replace_network=replace_network)
     for refused in missing_archives(session.fleet):
         problems.insert(0, Finding("images.archive", Severity.ERROR, refused.message, fix=refused.hint))
+    if session.hanging:
+        # Here, and not above: only such a run needs doctor's modules.
+        from .doctor.lower_layers import of_hanging_hosts
+
+        problems += of_hanging_hosts(session, facts, besides=problems)
+    problems = folded(problems, relays_of(facts))
     return Preflight(session.fleet.names, tuple(problems), session.clock.monotonic() - started), facts
 
 

@@ -75,7 +75,7 @@ def findings_about(problems: Iterable[Finding], about: Collection[str]) -> list[
         finding
         if finding.severity is not Severity.ERROR
         or not finding.host
-        or {finding.host, finding.peer}.intersection(about)
+        or any(one.host in about or one.peer in about for one in (finding, *finding.effects))
         else replace(finding, severity=Severity.WARNING)
         for finding in problems
     ]

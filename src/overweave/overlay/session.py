@@ -12,6 +12,7 @@ import fabric
 from overweave.core.command import query
 from overweave.core.errors import (
     ConnectionProblem,
+    EngineSilent,
     Interrupted,
     OverweaveError,
     Refused,
@@ -44,7 +45,7 @@ class Session:
     which the store runs, ``credentials`` to those that the hosts have or will get, and ``issuer`` to the
     issuer of their certificates. ``taking_over``: the authority that replaces the current one. ``not_asked``:
     the hosts that don't answer, and are left out of ``fleet`` and ``hosts``; None if all hosts are needed.
-    ``unstarted``: see `World`.
+    ``hanging``: those of them that ssh still reaches. ``unstarted``: see `World`.
     """
 
     fleet: Fleet
@@ -61,6 +62,7 @@ class Session:
     audit: Audit = field(default_factory=Silent)
     record: Recorder = unrecorded
     not_asked: NotAsked | None = None
+    hanging: dict[str, SshHost] = field(default_factory=dict)
 
     def look(self, work: Callable[[], T]) -> T:
         """The result of work that only looks. If hosts stop answering meanwhile, it is repeated without them,
@@ -83,6 +85,7 @@ class Session:
         assert self.not_asked is not None
         addresses = {h.name: (h.access.address, h.advertise) for h in self.fleet.hosts if h.name in errors}
         self.not_asked = self.not_asked.without(errors, addresses)
+        self.hanging |= {name: self.hosts[name] for name, e in errors.items() if isinstance(e, EngineSilent)}
         self.hosts = {name: host for name, host in self.hosts.items() if name not in errors}
         self.fleet = replace(self.fleet, hosts=tuple(h for h in self.fleet.hosts if h.name not in errors))
 

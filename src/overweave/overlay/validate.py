@@ -20,6 +20,7 @@ from overweave.remote.steps import Plan, ProvideImage, Stage, make_plan
 
 from . import gateway_bridge
 from .changes import world
+from .doctor.lower_layers import causes_first, explain_hanging
 from .images import missing_archives
 from .look import look
 from .network import remove_left_over_probes
@@ -33,9 +34,11 @@ def validate(session: Session, choice: Choice) -> Matrix:
     probe's image get it, and lose it afterwards. Before any change, raises what `refuse_one` does, and
     `Refused` if there is no network.
     """
+    explain_hanging(session)
     refuse_one(session)
     facts = look(session)
-    refuse_without_network(session, facts, choice)
+    with causes_first(session, facts):
+        refuse_without_network(session, facts, choice)
     new = choice.fresh or len(stands(facts) | sitting_out(facts)) < len(session.fleet.names)
     if bridges := gateway_bridge.make_bridge_first(Plan(), facts, session.fleet.names if new else ()):
         apply(bridges, world(session))

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any
 
 from overweave.core.findings import Finding, Preflight
 from overweave.overlay.backend import Abilities
 from overweave.overlay.doctor.fault import Checkup
+from overweave.overlay.layers import layer_of
 from overweave.overlay.proof.matrix import Matrix, Verdict
 from overweave.overlay.status import State
 from overweave.remote.apply.world import Done
@@ -56,6 +57,7 @@ def matrix(result: Matrix) -> dict[str, Any]:
                 "fix": cause.fix,
                 "issues": list(cause.issues),
                 "pairs": [list(pair) for pair in cause.pairs],
+                **({"check": cause.check, "effects": list(cause.effects)} if cause.check else {}),
             }
             for cause in result.causes
         ],
@@ -167,7 +169,7 @@ def preflight(result: Preflight) -> dict[str, Any]:
 
 
 def finding(item: Finding) -> dict[str, Any]:
-    """``peer`` is "" if the finding is not about a direction."""
+    """``peer`` is "" if the finding is not about a direction. Its ``effects`` have no remedy."""
     return {
         "check": item.check,
         "severity": item.severity.value,
@@ -176,6 +178,8 @@ def finding(item: Finding) -> dict[str, Any]:
         "seen": item.seen,
         "matters": item.matters,
         "fix": item.fix,
+        "layer": layer_of(item.check).value,
+        "effects": [finding(replace(effect, fix="")) for effect in item.effects],
     }
 
 

@@ -240,7 +240,7 @@ def _cause_lines(causes: Sequence[Cause]) -> Iterator[Text]:
     for (what, fix, issues), where in list(alike.items())[:SHOWN]:
         known = f" ({one_line(', '.join(issues))})" if issues else ""
         yield Text.assemble(("cause: ", "bold"), f"{one_line(', '.join(where))}: {one_line(what)}{known}")
-        yield Text.assemble(("  fix: ", "bold"), one_line(fix))
+        yield Text.assemble(("  fix: ", "bold"), one_line(fix, 2000))
     if len(alike) > SHOWN:
         yield Text(f"… and {len(alike) - SHOWN} more causes; all are in --json")
 

@@ -31,6 +31,7 @@ from .terminal import width as width
 
 MOST_SECTIONS = 10
 """The most hosts whose different steps are shown."""
+MOST_EFFECTS = 5
 ADDRESS = re.compile(r"\d{1,3}(?:\.\d{1,3}){3}|[0-9a-f]{1,4}(?::[0-9a-f]{0,4}){2,7}")
 
 
@@ -140,8 +141,7 @@ def _each_with_remedy(groups: Iterable[Sequence[Finding]]) -> list[RenderableTyp
     parts: list[RenderableType] = []
     for finding, *others in groups:
         style = STYLES[finding.severity]
-        names = folded([f.host for f in (finding, *others)]) if others else finding.where or "all hosts"
-        where = f"{names}: "
+        where = f"{_where([finding, *others])}: "
         text = Text.assemble(
             (f"{finding.severity.upper():<8}", style), (where, "bold"), shortened(finding.seen)
         )
@@ -151,7 +151,23 @@ def _each_with_remedy(groups: Iterable[Sequence[Finding]]) -> list[RenderableTyp
             for label, line in (("why:", finding.matters), ("fix:", finding.fix))
             if line
         ]
+        parts += _effects([effect for one in (finding, *others) for effect in one.effects])
     return parts
+
+
+def _effects(effects: Sequence[Finding]) -> list[RenderableType]:
+    groups = _alike(effects)
+    lines = [f"{_where(group)}: {shortened(group[0].seen)}" for group in groups[:MOST_EFFECTS]]
+    if left := sum(map(len, groups[MOST_EFFECTS:])):
+        lines.append(f"… and {left} more; all are in --json")
+    return [
+        Hanging(Text(f"        {'    ' if number else 'so: '} {line}", style="dim"), 15)
+        for number, line in enumerate(lines)
+    ]
+
+
+def _where(group: Sequence[Finding]) -> str:
+    return folded([finding.host for finding in group]) if group[1:] else group[0].where or "all hosts"
 
 
 def _alike(findings: Iterable[Finding]) -> list[list[Finding]]:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from overweave.core.findings import Severity
+from overweave.core.findings import Outage
 from overweave.overlay.gateway_bridge import make_bridge_first
+from overweave.overlay.layers import breaks
 from overweave.overlay.session import Session
 from overweave.overlay.swarm_mode.managers import running_engine
 from overweave.overlay.swarm_mode.rejoin import as_left, rejoin
@@ -22,9 +23,9 @@ from .swarm import CHECK_OF
 
 def plan_return(session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Iterable[Step]) -> Plan:
     """The plan for the first such host, since each one changes what a majority is. Empty if there is none, or
-    while the tunnel below is broken. No host joins twice in one repair."""
+    while a lower layer cuts hosts off. No host joins twice in one repair."""
     findings = [fault.finding for fault in faults]
-    if any(f.check.startswith("tunnel.") and f.severity is Severity.ERROR for f in findings):
+    if any(Outage.PATH in breaks(finding) for finding in findings):
         return Plan()
     lasting = {(finding.host, finding.check) for finding in findings}
     joined = {step.host for step in done if isinstance(step, JoinSwarm)}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from overweave.core.findings import Severity
+from overweave.overlay.layers import rank
 from overweave.remote.facts.live import Live
 
 from . import (
@@ -87,7 +87,6 @@ OF_A_STORE = frozenset(
 )
 """A swarm has no use for these checks: it keeps such records itself, and shows them to nobody."""
 OF_A_TUNNEL: tuple[Check, ...] = (tunnel.interfaces, tunnel.routes, tunnel.peers)
-"""These come first: what they find causes most other faults."""
 OF_A_SWARM: tuple[Check, ...] = (
     swarm.locked,
     swarm.managers,
@@ -102,8 +101,8 @@ OF_A_SWARM: tuple[Check, ...] = (
 
 
 def faults(live: Live) -> list[Fault]:
-    """All faults, the most severe first, then in the order of the checks."""
+    """All faults, the most severe first, then from the lowest layer up."""
     places = find(live)
     checks = (*OF_A_SWARM, *(c for c in CHECKS if c not in OF_A_STORE)) if live.fleet.in_swarm else CHECKS
     all_faults = [fault for check in (*OF_A_TUNNEL, *checks) for fault in check(live, places)]
-    return sorted(all_faults, key=lambda fault: list(Severity).index(fault.finding.severity))
+    return sorted(all_faults, key=lambda fault: rank(fault.finding))

@@ -18,6 +18,7 @@ from overweave.remote.steps import Step
 
 from .fault import Fault
 from .places import Places
+from .silent import hanging
 
 DEPLOY = "`fab deploy-overlay` fixes this"
 
@@ -32,7 +33,8 @@ def running(live: Live, places: Places) -> list[Fault]:
             known = () if engine.hangs or host not in live.hosts else causes(live.hosts[host].journal)
             seen = f"the engine is down: {known[0].text if known else engine.reason}"
             fix = after_an_upgrade(live.facts, host_facts) or (known[0].remedy if known else DEPLOY)
-            faults.append(Fault(error("engines.running", seen, fix=fix, host=host)))
+            finding = error("engines.running", seen, fix=fix, host=host)
+            faults.append(Fault(hanging(finding, live.fleet.control_plane) if engine.hangs else finding))
         elif host not in live.carrying and live.facts.swarm is None and not engine.swarm:
             seen = "the running engine " + (
                 "is in no swarm" if live.fleet.in_swarm else "has no cluster store"
@@ -116,7 +118,7 @@ def store(live: Live, places: Places) -> list[Fault]:
     if store_facts is None and away:
         fix = f"their engines use {away}: name its host, too. If that host is gone, run `fab deploy-overlay`"
     matters = "no container can join the overlay or leave it, and endpoints were not checked"
-    return [Fault(error("store.leader", seen, matters=matters, fix=fix))]
+    return [Fault(error("store.leader", seen, matters=matters, fix=fix).about(live.fleet.servers))]
 
 
 def parts(live: Live, places: Places) -> list[Fault]:

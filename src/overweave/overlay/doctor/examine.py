@@ -13,10 +13,12 @@ from overweave.core.parallel import each, meanwhile
 from overweave.core.protocols import Clock
 from overweave.core.waiting import wait_until
 from overweave.overlay.addresses import addresses
+from overweave.overlay.layers import NO_RELAYS, Relays
 from overweave.overlay.look import look
 from overweave.overlay.look_closer import look_at_machines
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.mtu import with_bottleneck
+from overweave.overlay.tunnel.relays import relays_of
 from overweave.remote.facts import live
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
@@ -27,7 +29,8 @@ from overweave.remote.facts.swarm import records as swarm_records
 from overweave.remote.facts.swarm.records import Own
 
 from .checks import faults
-from .fault import Checkup, Fault
+from .fault import Checkup, Fault, folded
+from .lower_layers import of_hanging_hosts
 from .places import doubtful
 
 
@@ -51,28 +54,36 @@ def examine(session: Session) -> tuple[Checkup, Live]:
         live = replace(live, facts=replace(live.facts, machines=machines, bottleneck=bottleneck))
         return faults(live)
 
-    first_look = faults(live)
-    if any(map(_needs_second_look, first_look)):
+    first_look, relays = faults(live), relays_of(live.facts)
+    if any(fault.moment and _needs_second_look(fault) for fault in folded(first_look, relays)):
         session.progress("", "something looks wrong: look again")
-    lasting_faults = lasting(first_look, again, session.clock)
-    return Checkup(session.fleet.names, lasting_faults, session.clock.monotonic() - started), live
+    found = lasting(first_look, again, session.clock, relays)
+    more = of_hanging_hosts(session, live.facts, besides=(fault.finding for fault in found))
+    found = folded((*found, *map(Fault, more)), relays)
+    return Checkup(session.fleet.names, found, session.clock.monotonic() - started), live
 
 
-def lasting(latest: Sequence[Fault], again: Callable[[], Sequence[Fault]], clock: Clock) -> tuple[Fault, ...]:
-    """The faults that every look finds for as long as their `Fault.moment`."""
-    suspects = {fault.key: fault.moment for fault in latest if _needs_second_look(fault)}
-    started = clock.monotonic()
+def lasting(
+    latest: Sequence[Fault], again: Callable[[], Sequence[Fault]], clock: Clock, relays: Relays = NO_RELAYS
+) -> tuple[Fault, ...]:
+    """The faults that every look finds for as long as their `Fault.moment`. Nobody waits for an effect while
+    its cause lasts."""
+    suspects = {fault.key for fault in latest if _needs_second_look(fault)}
+    started, longest = clock.monotonic(), max((fault.moment for fault in latest), default=0)
+
+    def moment() -> float:
+        causes = folded((fault for fault in latest if fault.key in suspects), relays)
+        return max((fault.moment for fault in causes), default=0)
 
     def settled() -> bool:
-        nonlocal latest, suspects
+        nonlocal latest
         latest = again()
-        still_seen = {fault.key for fault in latest}
-        suspects = {key: moment for key, moment in suspects.items() if key in still_seen}
-        return max(suspects.values(), default=0) <= clock.monotonic() - started
+        suspects.intersection_update(fault.key for fault in latest)
+        return moment() <= clock.monotonic() - started
 
-    if suspects:
+    if moment():
         with contextlib.suppress(DeadlineExceeded):
-            wait_until(settled, what="", seconds=max(suspects.values()), clock=clock, interval=0.3)
+            wait_until(settled, what="", seconds=longest, clock=clock, interval=0.3)
     return tuple(fault for fault in latest if fault.key in suspects or not _needs_second_look(fault))
 
 

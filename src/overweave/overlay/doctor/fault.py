@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
 
 from overweave.core.findings import Finding, Severity
+from overweave.overlay import layers
 from overweave.remote.steps import Step
 
 MOMENT = 2.0
@@ -28,6 +30,18 @@ class Fault:
     def key(self) -> tuple[str, ...]:
         finding = self.finding
         return (finding.check, finding.host, finding.peer, finding.seen)
+
+
+def folded(faults: Iterable[Fault], relays: layers.Relays = layers.NO_RELAYS) -> tuple[Fault, ...]:
+    """The faults that follow from no other one, with their effects. Effects lose their remedies."""
+    faults = tuple(faults)
+    by_finding: dict[Finding, list[Fault]] = {}
+    for fault in reversed(faults):
+        by_finding.setdefault(fault.finding, []).append(fault)
+    return tuple(
+        replace(by_finding[finding].pop(), finding=finding)
+        for finding in layers.folded((fault.finding for fault in faults), relays)
+    )
 
 
 @dataclass(frozen=True)

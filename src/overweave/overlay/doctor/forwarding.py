@@ -190,7 +190,7 @@ class _NamespaceRows:
             which = f"{places[0].attachment.container} on {places[0].host} ({write[0].address})"
             more = f" and {len(write) - 1} more" if len(write) > 1 else ""
             seen = f"no neighbour row yet on {self._network} for {which}{more}"
-            yield self._fault("rows.neighbour", seen, ASKS, write=write)
+            yield self._fault("rows.neighbour", seen, ASKS, *{p.host for p in places}, write=write)
 
     def _of_remote(self, place: Place) -> Iterable[Fault]:
         attachment = place.attachment
@@ -203,7 +203,9 @@ class _NamespaceRows:
             matters = "packets for it go to another container or nowhere"
             yield self._fault("rows.mac", seen, matters, write=write)
         if neighbour is not None and not leads:
-            yield self._fault("rows.forwarding", f"no forwarding row for {what}", NOWHERE, write=write)
+            yield self._fault(
+                "rows.forwarding", f"no forwarding row for {what}", NOWHERE, place.host, write=write
+            )
         elif neighbour is not None and not any(leads.values()):
             seen = f"the forwarding row for {what} is only a temporary one"
             yield self._fault("rows.forwarding", seen, f"in a few minutes {NOWHERE}", write=write)
@@ -252,7 +254,7 @@ class _NamespaceRows:
         check: str,
         seen: str,
         matters: str,
-        *,
+        *others: str,
         write: tuple[Row, ...] = (),
         drop_neighbours: tuple[str, ...] = (),
         drop_forwarding: tuple[tuple[str, str], ...] = (),
@@ -269,4 +271,4 @@ class _NamespaceRows:
         )
         tell = note if check == "rows.neighbour" else error
         fix = "`fab repair` writes it anew" if write else "`fab repair` deletes it"
-        return Fault(tell(check, seen, matters=matters, fix=fix, host=self._host), (step,))
+        return Fault(tell(check, seen, matters=matters, fix=fix, host=self._host).about(others), (step,))

@@ -40,7 +40,8 @@ def whole(live: Live, places: Places) -> list[Fault]:
             parted.setdefault(name, set()).add(other)
             parted.setdefault(other, set()).add(name)
     lacking = forwarding.lacking(live, places, parted)
-    return [Fault(error("gossip.islands", seen, matters=MATTERS, fix=fix), (joins, *lacking))]
+    finding = error("gossip.islands", seen, matters=MATTERS, fix=fix).about(parted)
+    return [Fault(finding, (joins, *lacking))]
 
 
 def silent(live: Live, places: Places) -> list[Fault]:

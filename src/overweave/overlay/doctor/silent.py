@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from overweave.core.findings import Finding, error
+from overweave.core.errors import EngineSilent
+from overweave.core.findings import Finding, Outage, error
 from overweave.core.not_asked import NotAsked
 
-from .fault import Fault
+from .fault import Fault, folded
 from .plan import steps_for_lost_hosts
 
 LEADER, BACKUPS = "store.leader", "store.backups"
@@ -16,21 +17,24 @@ OF_STRANGERS = ("nodes.strangers", "endpoints.unseen")
 """These checks would take an engine that was not asked for one that is missing in the inventory."""
 
 
-def silent(missing: NotAsked) -> tuple[Finding, ...]:
-    """An error for each of them."""
-    return tuple(
-        error(
-            "host.silent",
-            f"it was not asked: {why}",
-            matters="the state of its engine and its containers is unknown",
-            fix=fix,
-            host=host,
+def silent(missing: NotAsked, control: Sequence[str] = ()) -> tuple[Finding, ...]:
+    """An error for each of them. ``control``: the managers, or the servers of the store."""
+    matters = "the state of its engine and its containers is unknown"
+    findings = []
+    for host, why, fix in missing.lines():
+        finding = error("host.silent", f"it was not asked: {why}", matters=matters, fix=fix, host=host)
+        findings.append(
+            hanging(finding, control) if isinstance(missing.errors[host], EngineSilent) else finding
         )
-        for host, why, fix in missing.lines()
-    )
+    return tuple(findings)
 
 
-def with_silent(faults: Iterable[Fault], missing: NotAsked) -> tuple[Fault, ...]:
+def hanging(finding: Finding, control: Sequence[str]) -> Finding:
+    """An engine that hangs may only be waiting for its managers or its store."""
+    return replace(finding.about(control), breaks=Outage(0), follows=Outage.CONTROL)
+
+
+def with_silent(faults: Iterable[Fault], missing: NotAsked, control: Sequence[str] = ()) -> tuple[Fault, ...]:
     """The silent hosts, then the faults of the others.
 
     An endpoint that seems left over from a lost host most likely belongs to a host that is silent now. Such
@@ -45,7 +49,7 @@ def with_silent(faults: Iterable[Fault], missing: NotAsked) -> tuple[Fault, ...]
     ]
     if missing.store and any(fault.finding.check == LEADER for fault in others):
         others = [_keeping_store(fault, missing) for fault in others if fault.finding.check != BACKUPS]
-    return (*map(_with_removal, silent(missing)), *others)
+    return folded((*map(_with_removal, silent(missing, control)), *others))
 
 
 def _keeping_store(fault: Fault, missing: NotAsked) -> Fault:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from overweave.core.findings import Severity
+from overweave.overlay.layers import Layer, layer_of
 from overweave.overlay.preflight import (
     addresses,
     advisories,
@@ -24,7 +25,7 @@ from overweave.overlay.preflight import (
 from overweave.overlay.preflight.checks import Check
 from overweave.remote.facts.live import Live
 
-from .fault import Fault
+from .fault import MOMENT, Fault
 from .places import Places
 
 OF_ALL: tuple[Check, ...] = (
@@ -60,13 +61,15 @@ TOLD = frozenset({"engine.installed"})
 """Doctor has checks of its own for these."""
 SHOWN = frozenset({"firewall.rules", "tunnel.mtu"})
 """These notes also matter after a deployment."""
+GATHERED_ONCE = (Layer.ROUTE, Layer.FIREWALL)
+"""A second look would judge the same facts again."""
 
 
 def preflight_findings(live: Live, places: Places) -> list[Fault]:
     """Leaves out notes that matter only before a deployment."""
     checks = (*OF_ALL, *(OF_A_SWARM if live.fleet.in_swarm else OF_A_STORE))
     return [
-        Fault(finding)
+        Fault(finding, moment=0 if layer_of(finding.check) in GATHERED_ONCE else MOMENT)
         for check in checks
         for finding in check(live.facts)
         if finding.check not in TOLD and (finding.severity is not Severity.NOTE or finding.check in SHOWN)

@@ -83,7 +83,8 @@ def managers(live: Live, places: Places) -> list[Fault]:
             if begun
             else "`fab deploy-overlay` begins a swarm: no engine is in one"
         )
-        return [Fault(error("swarm.leader", seen, matters=matters, fix=fix), moment=SECONDS)]
+        finding = error("swarm.leader", seen, matters=matters, fix=fix).about(live.fleet.managers)
+        return [Fault(finding, moment=SECONDS)]
     faults = []
     voting = [node for node in swarm.nodes.values() if node.manager]
     explained = {live.facts.node_id(host) for host in waiting}
@@ -95,7 +96,8 @@ def managers(live: Live, places: Places) -> list[Fault]:
                 f"is its host up, and does its TCP {_ports(live)} answer? "
                 f"`docker node demote {swarm.called(node)}` if it is gone for good"
             )
-            faults.append(Fault(error("swarm.manager", seen, fix=fix), moment=SECONDS))
+            host = next((name for name in live.facts.hosts if live.facts.node_id(name) == node.id), node.name)
+            faults.append(Fault(error("swarm.manager", seen, fix=fix).about([host]), moment=SECONDS))
     if len(voting) % 2 == 0:
         seen = f"the swarm has {len(voting)} managers"
         matters = f"it survives no more failures than with {len(voting) - 1}, and one more can fail"
@@ -137,6 +139,8 @@ def nodes(live: Live, places: Places) -> list[Fault]:
             matters = "its engine does not learn of networks, nor of containers on other hosts"
             fix = f"see `journalctl -u docker` on it: does TCP {port} of a manager answer?"
             fault = error("swarm.node", seen, matters=matters, fix=fix, host=host)
+            # One manager is enough for a node.
+            fault = fault.about(live.fleet.managers if len(live.fleet.managers) == 1 else ())
             faults.append(Fault(fault, moment=SECONDS))
     for node in swarm.nodes.values():
         if node.id not in ours and node.state != "ready" and not node.manager:
@@ -231,7 +235,7 @@ def gossip(live: Live, places: Places) -> list[Fault]:
                     "open TCP and UDP 7946 between them. If they are open, `systemctl restart docker` lets "
                     "the engine join again"
                 )
-                fault = error("swarm.gossip", seen, matters=MATTERS, fix=fix, host=host)
+                fault = error("swarm.gossip", seen, matters=MATTERS, fix=fix, host=host).about(missing)
                 faults.append(Fault(fault, moment=SECONDS))
     return [*displaced.values(), *faults]
 

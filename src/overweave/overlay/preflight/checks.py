@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from overweave.core.findings import Finding, Severity
+from overweave.core.findings import Finding
+from overweave.overlay.layers import rank
 from overweave.remote.facts.fleet import FleetFacts
 
 from . import (
@@ -132,8 +133,8 @@ OF_A_SWARM: tuple[Check, ...] = (
 
 
 def findings(facts: FleetFacts, *, replace_network: bool = False) -> list[Finding]:
-    """All findings, the most severe first, then in the order of the checks."""
+    """All findings, the most severe first, then from the lowest layer up."""
     chosen = (*OF_A_SWARM, *(c for c in CHECKS if c not in OF_A_STORE)) if facts.fleet.in_swarm else CHECKS
     checks = (*chosen, network.in_use if replace_network else network.attributes)
     all_findings = [finding for check in checks for finding in check(facts)]
-    return sorted(all_findings, key=lambda finding: list(Severity).index(finding.severity))
+    return sorted(all_findings, key=rank)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import reduce
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
+from operator import or_
 
-from overweave.core.findings import Finding, Severity, note, warning
+from overweave.core.findings import Finding, Outage, Severity, note, warning
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import Advertise, addresses
 from overweave.overlay.swarm_mode.endpoints import control_addresses, routers
@@ -139,6 +141,10 @@ def _as_finding(facts: FleetFacts, verdict: _Verdict, frames: Port) -> Finding:
             firewall=facts.machines[verdict.host].firewall,
         ),
         verdict.host,
+        others=tuple(dict.fromkeys(verdict.packets.values())),
+        breaks=reduce(
+            or_, (Outage.DATA if _port_of(p) == frames else Outage.CONTROL for p in verdict.packets)
+        ),
     )
 
 

@@ -87,7 +87,7 @@ def _as_finding(facts: FleetFacts, name: str, losses: list[_Loss], *, cut: bool)
     fix = joined(fixes)
     return (error if cut else warning)(
         "firewall.tunnel", "; ".join(seen), matters=matters, fix=fix, host=name
-    )
+    ).about(dict.fromkeys(loss.peer for loss in losses))
 
 
 def _judge_pairs(facts: FleetFacts) -> Iterator[tuple[Pair, list[_Loss], bool]]:

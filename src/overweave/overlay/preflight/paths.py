@@ -164,7 +164,7 @@ def _no_path(pairs: PairFacts, group: Group, frames: Port) -> Finding:
         f"that they reach. If so, let firewalls pass {frames}, TCP and UDP 7946",
         host=group.host,
         peer=group.peer,
-    )
+    ).about(group.peers)
 
 
 def _where(group: Group, what: str) -> str:
@@ -195,7 +195,7 @@ def _blocked(pairs: PairFacts, group: Group, port: Port, matters: str, frames: P
         fix=_where_to_open(pairs, group, port, "EPERM" in results),
         host=group.host,
         peer=group.peer,
-    )
+    ).about(group.peers)
 
 
 HOW = {

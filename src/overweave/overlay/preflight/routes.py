@@ -47,7 +47,7 @@ def findings(facts: FleetFacts, red: Collection[tuple[str, str]] = ()) -> list[F
             is_red = any((host, peer) in lost or (peer, host) in lost for peer in peers)
             translated = host in behind_routers or detour.flow.source in routing.snat
             if finding := _peer(facts, host, detour, peers, is_red=is_red, translated=translated):
-                found.append(finding)
+                found.append(finding.about(peers))
         found += [_bridge(host, routing, d) for d in routing.detours if d.flow.traffic is Traffic.BRIDGE]
     return found
 

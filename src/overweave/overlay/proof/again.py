@@ -63,5 +63,5 @@ def _why(matrix: Matrix) -> str:
 
 
 def _all_causes_in(matrix: Matrix, rules: set[str]) -> bool:
-    broken_rules = {cause.rule for cause in matrix.causes}
+    broken_rules = {cause.check or cause.rule for cause in matrix.causes}
     return bool(broken_rules) and broken_rules <= rules

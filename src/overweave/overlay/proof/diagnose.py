@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 
+from overweave.core.findings import Finding
 from overweave.core.ip import vxlan_overhead
 from overweave.core.model import MTU_OPTION, VXLAN_OVERHEAD
+from overweave.overlay.layers import Relays, cause_of
 
 from .agents import Directed
 from .matrix import Cause, Matrix
-from .rules import IN_CLEAR, RULES, UNEXPLAINED, Rule
+from .rules import FOLLOWS, IN_CLEAR, RULES, UNEXPLAINED, Rule
 from .signs import Context, of_pair
 
 
@@ -30,6 +33,31 @@ def causes(matrix: Matrix, context: Context) -> tuple[Cause, ...]:
     # left, too.
     _add_causes(UNEXPLAINED, [(a, b) for a, b in left if (b, a) in left], matrix, context, distinct)
     return (*_in_clear(matrix), *distinct.values())
+
+
+def with_lower_layers(
+    found: Sequence[Cause], outages: Sequence[Finding], relays: Relays
+) -> tuple[Cause, ...]:
+    """The ``outages`` that explain red pairs, and then the causes of the pairs that are left."""
+    explained: dict[Finding, Cause] = {}
+    left = []
+    for cause in found:
+        by_outage: dict[Finding | None, list[Directed]] = {}
+        for pair in cause.pairs if cause.rule in FOLLOWS else ():
+            by_outage.setdefault(cause_of(FOLLOWS[cause.rule], pair, outages, relays), []).append(pair)
+        if not by_outage:
+            left.append(cause)
+        for outage, pairs in by_outage.items():
+            if outage is None:
+                left.append(replace(cause, pairs=tuple(pairs)))
+                continue
+            where = outage.where or "all hosts"
+            known = explained.get(outage) or Cause(
+                cause.rule, where, outage.seen, outage.fix, check=outage.check
+            )
+            effects = (*known.effects, f"{cause.where}: {cause.seen}")
+            explained[outage] = replace(known, pairs=(*known.pairs, *pairs), effects=effects)
+    return (*(explained[outage] for outage in outages if outage in explained), *left)
 
 
 def _in_clear(matrix: Matrix) -> list[Cause]:

@@ -104,7 +104,8 @@ class Evidence:
 @dataclass(frozen=True)
 class Cause:
     """Why pairs are red. ``rule`` is the name of one of the `rules`; ``where`` is a host, a pair or a group;
-    ``issues`` are public reports of the same fault."""
+    ``issues`` are public reports of the same fault. ``check`` names the finding of a lower layer that
+    explains the pairs, "" for none; what they show themselves is then among the ``effects``."""
 
     rule: str
     where: str
@@ -112,6 +113,8 @@ class Cause:
     fix: str
     issues: tuple[str, ...] = ()
     pairs: tuple[tuple[str, str], ...] = ()
+    check: str = ""
+    effects: tuple[str, ...] = ()
 
     @property
     def summary(self) -> str:

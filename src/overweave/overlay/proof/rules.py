@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from overweave.core.findings import Outage
+
 from .matrix import ESP, WIREGUARD
 from .signs import (
     BACK_ROW_WRONG,
@@ -77,6 +79,14 @@ IN_CLEAR = {
     ),
 }
 """For hosts that send packets in clear, by what should encrypt them."""
+FOLLOWS = {
+    **dict.fromkeys(
+        ("underlay-dead", "vxlan-port", "vxlan-swallowed", "vxlan-lost", "unexplained"), Outage.DATA
+    ),
+    **dict.fromkeys(("gossip-port", "gossip-split", "row-missing", "names"), Outage.CONTROL),
+    "mtu": Outage.SIZE,
+}
+"""The outage of a lower layer that shows the same signs as a rule."""
 LOSS_FIX = "look at load, cable and queues between {at_a} and {at_b}: `ip -s link`, `ethtool -S`"
 RULES = (
     rule(

@@ -8,14 +8,17 @@ from dataclasses import dataclass, field, replace
 
 from overweave.core.errors import StoreError
 from overweave.overlay.addresses import vxlan_port
+from overweave.overlay.doctor.lower_layers import outages
 from overweave.overlay.look import look
 from overweave.overlay.look_closer import measure_paths
 from overweave.overlay.session import Session
+from overweave.overlay.tunnel.relays import relays_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.gossip.islands import unseen
 
 from . import pairs, underlay
 from .choice import OVERLAY_ONLY, Choice
+from .diagnose import with_lower_layers
 from .matrix import UNDERLAY, Matrix, Verdict
 from .noted import fingerprint, write_note
 from .place import Place, find_place, stands
@@ -35,16 +38,20 @@ def prove(
     proven = _prove_overlay(session, place, choice)
     red = proven.matrix.failed
     measured = _measure_underlay(session, facts, place, UNDERLAY if red else choice.underlay)
+    # The gossip may have healed or split since the facts were gathered.
+    now = look(session) if red else facts
     context = Context(
         place.vteps,
-        # The gossip may have mended or broken since the facts were gathered.
-        unseen=unseen(look(session).views if red else facts.views),
+        unseen=unseen(now.views),
         largest=measured.largest,
         vxlan=vxlan_port(facts),
         foreign=not place.stands,
     )
     matrix = pairs.explained(proven, context, measured.verdicts)
     matrix = replace(matrix, seconds=matrix.seconds + measured.seconds, closed=place.closed)
+    if matrix.red:
+        below = outages(session, now, [(pair.source, pair.target) for pair in matrix.red])
+        matrix = replace(matrix, causes=with_lower_layers(matrix.causes, below, relays_of(now)))
     if noting:
         _note_proof(session, facts, matrix, choice)
     return matrix

@@ -185,11 +185,11 @@ def _look(reader: Reader) -> tuple[Answers, Engine | Absent]:
     return answers, engine.with_program(found, dockerd)
 
 
-def look_at_host(reader: Reader) -> HostFacts:
-    """Raises `ConnectionProblem` if the host can't be reached."""
+def look_at_host(reader: Reader, known: Engine | None = None) -> HostFacts:
+    """Raises `ConnectionProblem` if the host can't be reached. An engine that is ``known`` is not asked."""
     name = reader.host.name
     try:
-        answers, its_engine = _look(reader)
+        answers, its_engine = (_ask(reader), known) if known else _look(reader)
         return HostFacts(
             name=name,
             reached_at=reader.reached_at,

@@ -103,9 +103,9 @@ def test_a_swarm_whose_managers_do_not_answer(overlay):
     for name in ("host1", "host2"):
         overlay.site.boxes[name].running = False
         overlay.attachments[int(name[-1])] = None
-    first, *others = overlay.faults()
-    assert words(first) == ("error", "swarm.leader", "", "no manager of the swarm answers", *LEADER)
-    assert (first.moment, first.remedies) == (swarm.SECONDS, ())
+    *others, last = overlay.faults()
+    assert words(last) == ("error", "swarm.leader", "", "no manager of the swarm answers", *LEADER)
+    assert (last.moment, last.remedies) == (swarm.SECONDS, ())
     assert [(f.finding.check, f.finding.host) for f in others] == [
         ("engines.running", "host1"),
         ("engines.running", "host2"),

@@ -1,0 +1,80 @@
+"""Faults of routes, firewalls and the tunnel that cut hosts off.
+
+Doctor, the proof and trace all take them from here, so they name the same cause. No engine has to answer.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
+
+from overweave.core.errors import EngineSilent, Refused, refuse
+from overweave.core.findings import Finding, Outage
+from overweave.core.parallel import each
+from overweave.overlay.layers import breaks, cause_of, folded
+from overweave.overlay.look import look
+from overweave.overlay.look_closer import look_at_machines
+from overweave.overlay.preflight import firewall, routes
+from overweave.overlay.session import Session
+from overweave.overlay.tunnel.relays import relays_of
+from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import look_at_host
+from overweave.remote.facts.live import Live
+
+from .checks import OF_A_TUNNEL
+from .places import find
+
+HANGS = Engine(False, "", False, "the engine hangs", (), frozenset(), frozenset(), (), hangs=True)
+
+
+def outages(session: Session, facts: FleetFacts, red: Collection[tuple[str, str]] = ()) -> list[Finding]:
+    """The errors of these layers that break traffic, the lowest first. Includes the hosts that were left out
+    because their engine hangs: it may be waiting for the others. ``red``: pairs that are known to lose
+    packets, which makes an unusual route between them an error."""
+    session.progress("", "inspecting routes and firewalls")
+    if session.hanging:
+        hosts = {**session.hosts, **session.hanging}
+        fleet = replace(facts.fleet, hosts=(*facts.fleet.hosts, *(h.host for h in session.hanging.values())))
+        session = replace(session, fleet=fleet, hosts=hosts)
+        more = each(session.hanging, lambda name: look_at_host(hosts[name], HANGS), cancel=session.cancel)
+        facts = replace(facts, fleet=fleet, hosts={**facts.hosts, **more.all()})
+    facts = replace(facts, machines=look_at_machines(session, facts))
+    found = [*routes.findings(facts, red), *firewall.rules(facts), *firewall.tunnel_port(facts)]
+    live = Live(facts, {}, None)
+    found += (fault.finding for check in OF_A_TUNNEL for fault in check(live, find(live)))
+    return folded(filter(breaks, found), relays_of(facts))
+
+
+def of_hanging_hosts(session: Session, facts: FleetFacts, *, besides: Iterable[Finding]) -> list[Finding]:
+    """The outages that show only with the hosts whose engine hangs."""
+    known = {(finding.check, finding.host) for finding in besides}
+    found = outages(session, facts) if session.hanging else ()
+    return [finding for finding in found if (finding.check, finding.host) not in known]
+
+
+def explain_hanging(session: Session) -> None:
+    """Give each engine that was left out because it hangs the cause and the remedy of a lower layer, if one
+    explains it."""
+    if not session.hanging or session.not_asked is None:
+        return
+    facts = look(session)
+    found, errors = outages(session, facts), {}
+    for name in session.hanging:
+        if cause := cause_of(Outage.CONTROL, (name, *facts.fleet.control_plane), found):
+            seen = f"its engine hangs, since on {cause.where} {cause.seen}"
+            errors[name] = EngineSilent(seen, host=name, hint=cause.fix)
+    session.not_asked = replace(session.not_asked, errors={**session.not_asked.errors, **errors})
+
+
+@contextlib.contextmanager
+def causes_first(session: Session, facts: FleetFacts) -> Iterator[None]:
+    """If the block refuses while hosts are cut off from their control plane, refuse with that cause."""
+    try:
+        yield
+    except Refused:
+        refuse(
+            [finding.refusal() for finding in outages(session, facts) if Outage.CONTROL in breaks(finding)]
+        )
+        raise
