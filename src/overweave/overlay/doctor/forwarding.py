@@ -46,6 +46,7 @@ def rows(live: Live, places: Places) -> list[Fault]:
     faults = []
     # Rows to these hosts come with the gossip.
     missing = unseen(live.facts.views)
+    is_mixed = len(set(map(is_ipv6, live.vteps.values()))) > 1
     # `former_places` reports these, with a remedy.
     former = {
         host: {word for _, gone in outdated(live, places, host) for word in (gone.address, gone.mac)}
@@ -59,9 +60,10 @@ def rows(live: Live, places: Places) -> list[Fault]:
                 if device.up and not space.forwarding:
                     # The kernel always has some rows there, so the rows could not be read.
                     continue
-                # The kernel takes no FDB entry of the other family. Such a host has a finding of its own.
-                own = live.vteps.get(host, "")
-                peers = tuple(p for p in by_subnet[subnet] if not own or is_ipv6(p.vtep) == is_ipv6(own))
+                peers = by_subnet[subnet]
+                if is_mixed and (own := live.vteps.get(host)):
+                    # The kernel takes no FDB entry of the other family. That has a finding of its own.
+                    peers = tuple(p for p in peers if is_ipv6(p.vtep) == is_ipv6(own))
                 look = _NamespaceRows(host, network.name, space, device, peers)
                 faults += look.faults(known.union(former.get(host, ())), places.others)
                 if device.up:

@@ -152,17 +152,12 @@ def _families(facts: FleetFacts) -> list[Finding]:
     for name, address in vteps.items():
         engine = facts.hosts[name].engine
         if is_ipv6(address) != over_ipv6:
-            named = ip(facts.fleet.host(name).advertise or "")
-            fix = f"name an {family} address with `advertise:` in the inventory"
-            if facts.hosts[name].advertised:
-                again = _joining_anew(facts, name, address)
-                fix = f"{fix}; then {again}" if named and is_ipv6(named) != over_ipv6 else again
             findings.append(
                 error(
                     "swarm.family",
                     f"its address for VXLAN is {address}, and the swarm knows {others} by {family}",
                     matters="containers reach only hosts with addresses of the same family",
-                    fix=fix,
+                    fix=_changing_family(facts, name, address),
                     host=name,
                 )
             )
@@ -177,6 +172,24 @@ def _families(facts: FleetFacts) -> list[Finding]:
                 )
             )
     return findings
+
+
+def _changing_family(facts: FleetFacts, name: str, address: str) -> str:
+    """How a host gets an address of the other family than that of ``address``."""
+    host, node, named = facts.hosts[name], facts.node(name), ip(facts.fleet.host(name).advertise or "")
+    steps = []
+    if named and is_ipv6(named) == is_ipv6(address):
+        steps.append(
+            f"name an {'IPv4' if is_ipv6(address) else 'IPv6'} address with `advertise:` in the inventory"
+        )
+    if host.advertised and host.before:
+        steps.append(_joining_anew(facts, name, address))
+    elif host.advertised:
+        # `replace-address` needs the overlay.
+        if facts.swarm and node and node.manager:
+            steps.append(f"`docker node demote {facts.swarm.called(node)}` on a manager")
+        steps += ["`docker swarm leave` there", "`fab deploy-overlay` lets it join again"]
+    return "; then ".join(steps)
 
 
 def _owns(host: HostFacts, address: str) -> bool:
