@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from ipaddress import IPv4Address, IPv4Interface
+from ipaddress import ip_address, ip_interface
 
 from overweave.core.ip import is_ipv6, vxlan_overhead
 from overweave.core.printable import one_line
@@ -158,7 +158,7 @@ def dropped(
 ) -> Iterator[Problem]:
     """Rules of a host's firewall that are certain to drop the UDP packet."""
     try:
-        packet = Packet("udp", IPv4Address(source), IPv4Address(target), number, interface, outgoing)
+        packet = Packet("udp", ip_address(source), ip_address(target), number, interface, outgoing)
     except ValueError:
         return
     own_address, other = (source, target) if outgoing else (target, source)
@@ -171,7 +171,7 @@ def dropped(
             rule = f"the policy of {one_line(drop.chain.name, 60)}"
             if drop.rule:
                 rule = f"`{one_line(drop.rule.text, 200)}`"
-            fix = remedy(drop, [packet], own=IPv4Interface(own), firewall=side.firewall)
+            fix = remedy(drop, [packet], own=ip_interface(own), firewall=side.firewall)
             yield Problem(
                 f"{rule} ({ruler(drop)}) drops UDP {number} {'to' if outgoing else 'from'} {other}",
                 f"`{fix}` on {side.host}",

@@ -18,7 +18,7 @@ HOW_LOST = {
     Kind.INTERFACE: "see the firewall inside of the sandbox: `nsenter --net={path} iptables -S`",
     Kind.VETH: "the pair is cut: restart the container",
     Kind.VXLAN: "see the bridge's own filter: `ebtables -L`, and `bridge link` in the namespace",
-    Kind.UNDERLAY: "see the firewall of {host}: `iptables-save | grep DROP`, and `nft list ruleset`",
+    Kind.UNDERLAY: "see the firewall of {host}: `iptables-save`, `ip6tables-save` and `nft list ruleset`",
     Kind.TUNNEL: "see `wg show` and the firewall of {host}; between the hosts, its UDP port must be open",
 }
 """Where to look if packets are lost right before a hop, by its kind."""
