@@ -6,6 +6,7 @@ effect has no remedy: typed while the cause lasts, it would not help, and might 
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
@@ -114,13 +115,15 @@ def folded(findings: Iterable[Finding], relays: Relays = NO_RELAYS) -> list[Find
     """The findings in the order of `rank`, each with its effects inside."""
     ranked = sorted(findings, key=rank)
     effects: dict[Finding, list[Finding]] = {}
-    # Possible causes first: one that is an effect itself explains nothing.
-    for finding in sorted(ranked, key=lambda one: not breaks(one)):
-        causes = (cause for cause in effects if cause.check != finding.check)
-        if (outage := _follows(finding)) and (cause := cause_of(outage, hosts_of(finding), causes, relays)):
+    causes: list[Finding] = []
+    # A cause that may be an effect itself explains others only if nothing explains it.
+    for finding in sorted(ranked, key=lambda one: (not breaks(one), bool(_follows(one)))):
+        unlike = (cause for cause in causes if cause.check != finding.check)
+        if (outage := _follows(finding)) and (cause := cause_of(outage, hosts_of(finding), unlike, relays)):
             effects[cause] += (replace(finding, effects=()), *finding.effects)
         elif breaks(finding):
             effects.setdefault(finding, list(finding.effects))
+            insort(causes, finding, key=rank)
     inside = {effect for listed in effects.values() for effect in listed}
     return [replace(one, effects=tuple(effects.get(one, ()))) for one in ranked if one not in inside]
 
