@@ -106,7 +106,7 @@ def look(bed: Bed) -> Look:
     file = bed.folder / "status.json"
     file.unlink(missing_ok=True)
     bed.fab("status", "--json", str(file))
-    if not file.exists():
+    if load(file)["kind"] != "status":
         return Look(("no status",))
     for its in load(file)["hosts"]:
         if not its["registered"] or its["sees"] != len(bed.hosts) - 1:

@@ -37,7 +37,7 @@ def test_a_proof_needs_two_hosts(deployed):
         2,
         "overweave: a proof needs two hosts, and host1 is the only one here",
     )
-    assert not (deployed.folder / "alone.json").exists()
+    assert load(deployed.folder / "alone.json")["green"] is False
 
 
 def test_checks_are_chosen_by_name(deployed):

@@ -10,7 +10,7 @@ from xml.etree import ElementTree
 import pytest
 from jsonschema import Draft202012Validator
 from prometheus_client.parser import text_string_to_metric_families
-from tests.lab.bed import CHECKOUT, GREEN, NET, NOTHING_TO_DO, load
+from tests.lab.bed import CHECKOUT, GREEN, NET, load
 
 pytestmark = pytest.mark.lab
 
@@ -46,9 +46,8 @@ def test_every_report_of_a_proof_tells_of_every_pair(deployed):
     assert (drawn["green"], drawn["hosts"], len(drawn["pairs"])) == (True, told["hosts"], 6)
 
     again = deployed.deploy("--html", str(files["html"])).ok()
-    assert again.out == NOTHING_TO_DO
-    assert f"`fab validate-overlay` writes --html {files['html']}\n" in again.err
-    assert files["html"].read_text() == page
+    assert GREEN in again.out, "with nothing to change, it tests for the sake of the page"
+    assert files["html"].read_text() != page
 
 
 @pytest.mark.parametrize("task", ["validate-overlay", "deploy-overlay"])

@@ -115,4 +115,4 @@ def one_by_one(
 
 def outcome(matrix: Matrix) -> str:
     """The result of a proof, as the end of a sentence."""
-    return "the overlay is proven" if matrix.green else matrix.summary
+    return f"the overlay is {matrix.summary}" if matrix.green else matrix.summary

@@ -59,6 +59,8 @@ SPEECH = {
 SHORT = {"quiet": ("q",), "verbose": ("v",)}
 MACHINES = {"vagrant": "use the machines of vagrant/ as hosts; --inventory has the other settings"}
 """The option of every cluster task that takes an inventory."""
+REPORTS = (*options.PROOF, "svg", "timeline")
+"""Options that name the file of a report."""
 
 
 class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
@@ -114,7 +116,23 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
             for name, words in (SPEECH | (MACHINES if takes_inventory else {})).items()
         ]
 
-    def __call__(
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        files = {option: kwargs[option] for option in REPORTS if kwargs.get(option)}
+        # In somebody's runbook, an option of such a name may mean anything.
+        if not files or not self.body.__module__.startswith(f"{__package__}."):
+            return self._run(*args, **kwargs)
+        # Here, and not above: most commands write no report.
+        from .always_written import always_written
+
+        dry_run = kwargs.get("dry_run") or (self._is_dry(args) and self.has_dry_run)
+        with always_written(self.name, files, kwargs | {"dry_run": dry_run}):
+            return self._run(*args, **kwargs)
+
+    def _is_dry(self, args: tuple[Any, ...]) -> bool:
+        """Whether Fabric's ``--dry`` keeps this task from changing something."""
+        return bool(args and isinstance(args[0], Context) and args[0].config.run.dry and not self.only_looks)
+
+    def _run(
         self,
         *args: Any,
         quiet: bool = False,
@@ -137,7 +155,7 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
                 )
             kwargs["inventory"] = VAGRANT + (kwargs.get("inventory") or "")
         call = self._bind(args, kwargs)
-        if args and isinstance(args[0], Context) and args[0].config.run.dry and not self.only_looks:
+        if self._is_dry(args):
             self._refuse_without_dry_run(args[0])
             call.arguments["dry_run"] = True
         return super().__call__(*call.args, **call.kwargs)

@@ -7,6 +7,7 @@ import json
 import os
 import sys
 from collections.abc import Callable, Mapping
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -18,11 +19,26 @@ from rich.text import Text
 from overweave.cli.report import not_asked, terminal
 from overweave.core.errors import UsageError
 from overweave.core.files import try_out, write_atomically
+from overweave.core.model import Fleet
 from overweave.core.not_asked import NotAsked
-from overweave.core.protocols import Progress
 from overweave.overlay.proof.matrix import Matrix
 
 STDOUT = "-"
+OF_A_PROOF = ("junit", "prometheus", "html")
+"""Options whose files can show nothing but a proof."""
+
+
+@dataclass
+class Pending:
+    """The files that the running task has yet to write, by option. If it never does, `always_written` fills
+    them from the ``fleet``, and from the error or the ``note`` that says why there is no result."""
+
+    files: dict[str, str]
+    fleet: Fleet | None = None
+    note: str = "the task had nothing to report"
+
+
+PENDING: ContextVar[Pending | None] = ContextVar("pending", default=None)
 
 
 @dataclass(frozen=True)
@@ -35,6 +51,10 @@ class Reports:
     def on_stdout(self) -> bool:
         """Whether standard output goes to a program, and must have no text for people."""
         return STDOUT in self.files.values()
+
+    @property
+    def need_proof(self) -> bool:
+        return any(option in OF_A_PROOF for option in self.files)
 
     def show(self, result: Matrix, missing: NotAsked | None = None, **more: Any) -> None:
         """Print the matrix, and write every report. ``more`` is added to the JSON. If the task continued
@@ -50,35 +70,32 @@ class Reports:
         from overweave.cli.report.prometheus import prometheus
 
         now = datetime.now(UTC)
+        silent = missing or NotAsked()
+        why = "; ".join(f"{host} was not asked: {why}" for host, why, _ in silent.lines())
         if missing is not None:
             result = replace(result, hosts=tuple(host for host in missing.hosts if host not in result.closed))
             more |= not_asked.data(missing)
         writers: dict[str, Callable[[], str]] = {
             "json": lambda: as_json(data.matrix(result) | more),
             "junit": lambda: junit(result, now),
-            "prometheus": lambda: prometheus(result, now),
+            "prometheus": lambda: prometheus(result, now, reason="unreachable" if why else "", message=why),
             "html": lambda: html(result, now),
         }
         if not self.on_stdout:
-            silent = missing or NotAsked()
             shown = matrix_text.matrix(result, terminal.width(), not_asked=silent.names)
             terminal.console().print(Group(shown, *not_asked.lines(silent)))
         for option, target in self.files.items():
             write(option, target, writers[option]())
 
-    def show_no_proof(self, note: str, report_data: Mapping[str, Any], progress: Progress) -> None:
-        """Report that the run made no proof: ``report_data`` goes into the JSON, and the other files stay as
-        they are."""
+    def show_no_proof(self, note: str, report_data: Mapping[str, Any]) -> None:
+        """Report that the run made no proof: ``report_data`` goes into the JSON, and the ``note`` into the
+        other files."""
         if not self.on_stdout:
             terminal.console().print(Text(note))
-        for option, target in self.files.items():
-            if option == "json":
-                write(option, target, as_json(report_data))
-            else:
-                progress(
-                    "",
-                    f"no test was run: `fab validate-overlay` writes --{option} {target}",
-                )
+        if pending := PENDING.get():
+            pending.note = note
+        if target := self.files.get("json"):
+            write("json", target, as_json(report_data))
 
 
 def wanted(**files: str | None) -> Reports:
@@ -114,6 +131,8 @@ def as_json(report_data: Mapping[str, Any]) -> str:
 
 def write(option: str, target: str, words: str) -> None:
     """Write a report; "-" is stdout. Raises `UsageError` if it can't be written."""
+    if pending := PENDING.get():
+        pending.files.pop(option, None)
     if target == STDOUT:
         sys.stdout.write(words)
         return

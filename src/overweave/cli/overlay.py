@@ -59,8 +59,6 @@ def deploy_overlay(
     files = output_files.wanted(**proof_files)
     if timeline == output_files.STDOUT:
         raise UsageError("--timeline can't go to standard output", hint="name a file, as in deploy.svg")
-    if timeline:
-        output_files.wanted(**proof_files, timeline=timeline)
     if dry_run:
         output_files.refuse_without_proof(files, "dry-run")
     progress = run.Progress()
@@ -82,10 +80,15 @@ def deploy_overlay(
         )
         if deployment.done.islands and deployment.matrix and deployment.matrix.green:
             progress("", f"{len(deployment.done.islands)} gossip islands were healed, without a restart")
+        if deployment.matrix is None and files.need_proof:
+            # Here, and not above: a run with nothing to do would wait for sixty modules.
+            from overweave.overlay.changes import proven
+
+            deployment = replace(deployment, matrix=proven(session, deployment.facts))
         if deployment.matrix is None:
             note = "nothing to do: everything is as wanted, and proven since the engines last started"
             report_data = {"version": data.VERSION, "kind": "deployment", "changed": False}
-            files.show_no_proof(note, report_data, progress)
+            files.show_no_proof(note, report_data)
             return
         conclude(
             deployment.matrix,
@@ -142,17 +145,20 @@ def conclude(
 ) -> None:
     """Show a proof, and the hosts that it lacks. Raises `Exit` if it is red."""
     if matrix.alone and not missing:
-        files.show_no_proof(matrix.summary, data.matrix(matrix) | more, progress)
+        files.show_no_proof(matrix.summary, data.matrix(matrix) | more)
     else:
         files.show(matrix, missing, **more)
-    if missing:
-        progress("", were_not_asked(missing.names))
-    end_with(matrix, progress)
+    end_with(matrix, progress, were_not_asked(missing.names) if missing else "")
 
 
-def end_with(matrix: Matrix, progress: run.Progress) -> None:
-    """Print the result of a proof in a few words. Raises `Exit` if it is red."""
-    progress("", matrix.summary)
+def end_with(matrix: Matrix, progress: run.Progress, left_out: str = "") -> None:
+    """Print the result of a proof in a few words. ``left_out`` says which hosts had no part in it. Raises
+    `Exit` if it is red."""
+    if left_out and matrix.green:
+        others = f"{len(matrix.hosts)} other hosts reach each other"
+        progress("", ", ".join(filter(None, (f"incomplete: {left_out}; the {others}", matrix.without))))
+    else:
+        progress("", "; ".join(filter(None, (matrix.summary, left_out))))
     if matrix.failed:
         raise Exit(code=NOT_PROVEN)
 

@@ -203,4 +203,4 @@ def prove(
             return
         matrix = validate.validate(session, choice)
         terminal.console().print(matrix_text.matrix(matrix, terminal.width()))
-        end_with(matrix, progress)
+        end_with(matrix, progress, f"{without} left out on purpose" if without else "")

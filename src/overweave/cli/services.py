@@ -6,7 +6,6 @@ from invoke.exceptions import Exit
 
 from overweave.core.errors import UsageError
 
-from . import output_files
 from . import session as run
 from .executor import FleetContext, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
@@ -61,7 +60,6 @@ def prove_services(
     if network and yours:
         raise UsageError("your services are tested on all of their networks", hint="leave --network out")
     page = None if get is None else large.parse_page(get)
-    output_files.wanted(json=json)
     with run.session(
         c, **hosts, task="prove-services", only_looks=True, goes_on=True, network=network
     ) as session:

@@ -98,6 +98,8 @@ def session_of(
     from overweave.overlay.session import connect
     from overweave.remote.apply.ran import named_at_the_end
 
+    if pending := output_files.PENDING.get():
+        pending.fleet = wanted
     config: fabric.Config = c.config
     progress = progress or Progress()
     with contextlib.ExitStack() as stack:
@@ -192,6 +194,9 @@ def show(
     """
     if missing is not None:
         report, data = Group(report, *not_asked.lines(missing)), {**data, **not_asked.data(missing)}
+    if missing:
+        # What the other hosts say is no verdict on the fleet.
+        data = {**data, **{verdict: False for verdict in ("green", "healthy") if verdict in data}}
     if json_file != "-" and not on_stdout:
         terminal.console().print(report)
     if json_file:

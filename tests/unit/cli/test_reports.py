@@ -13,8 +13,6 @@ from tests.unit.cli.report.fleets import fleet, two_faults
 from overweave.cli import options, output_files
 from overweave.core.errors import UsageError
 
-NOTE = "nothing to do"
-
 
 def refused(**files):
     with pytest.raises(UsageError) as caught:
@@ -100,18 +98,6 @@ def test_a_link_stays_one_and_a_pipe_too(tmp_path):
     assert (tmp_path / "page").read_text().startswith("<!DOCTYPE html>")
     assert read[0].startswith("# HELP overweave_")
     assert stat.S_ISFIFO((tmp_path / "pipe").stat().st_mode)
-
-
-def test_a_run_without_a_proof_says_which_files_stay_as_they_were(tmp_path, capsys):
-    told = []
-    page = tmp_path / "page"
-    page.write_text("old")
-    result = output_files.wanted(json=str(tmp_path / "j"), html=str(page))
-    result.show_no_proof(NOTE, {"kind": "deployment"}, lambda host, what: told.append(what))
-    assert told == [f"no test was run: `fab validate-overlay` writes --html {page}"]
-    assert page.read_text() == "old"
-    assert json.loads((tmp_path / "j").read_text()) == {"kind": "deployment"}
-    assert capsys.readouterr().out == f"{NOTE}\n"
 
 
 def test_a_dry_run_makes_no_proof(tmp_path):

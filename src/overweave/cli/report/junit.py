@@ -49,6 +49,21 @@ def junit(result: Matrix, at: datetime) -> str:
             case = _case(suite, _safe(host))
             if sent.wrong:
                 _fail(case, sent.wrong)
+    return _document(root)
+
+
+def not_run(network: str, at: datetime, reason: str, message: str, *, skipped: bool) -> str:
+    """The file of a run without a proof: one test, which has failed unless it was ``skipped``."""
+    root = Element("testsuites", name=f"overweave: {_safe(network)}", time="0.000")
+    case = _case(_suite(root, Matrix(network, (), (), {}), "proof", "proof", at), reason)
+    if skipped:
+        SubElement(case, "skipped", message=_safe(message))
+    else:
+        _fail(case, message)
+    return _document(root)
+
+
+def _document(root: Element) -> str:
     _count(root, root.iter("testcase"))
     for suite in root:
         _count(suite, suite.iter("testcase"))

@@ -22,22 +22,24 @@ METRICS = {
     "overweave_packets_in_clear": "Packets of an encrypted overlay that a host sent in clear.",
     "overweave_packets_encrypted": "Encrypted packets that a host sent to the others meanwhile.",
     "overweave_proof_green": "Whether every directed pair was measured and is green.",
+    "overweave_proof_incomplete": "1 with the reason if the run could not test all hosts; else absent.",
     "overweave_proof_seconds": "How long the proof took.",
     "overweave_proof_timestamp_seconds": "When the proof ended, since the epoch.",
 }
 """All are gauges."""
 
 
-def prometheus(result: Matrix, at: datetime) -> str:
-    """The whole file. ``at`` is when the proof ended."""
+def prometheus(result: Matrix, at: datetime, *, reason: str = "", message: str = "") -> str:
+    """The whole file. ``at`` is when the proof ended. ``reason`` is a word for why some or all hosts were not
+    tested. The ``message`` about that is only a comment: as a label, it would begin a new series each run."""
     series: dict[str, dict[str, float]] = {name: {} for name in METRICS}
-    for name, labels, value in _samples(result, at):
+    for name, labels, value in _samples(result, at, reason):
         # If two series have the same labels, the worse one counts.
         key = ",".join(f'{label}="{_escaped(text)}"' for label, text in labels.items())
         known = series[name].setdefault(key, value)
         if name.endswith(("_ok", "_green")):
             series[name][key] = min(known, value)
-    lines = []
+    lines = [f"# not tested: {one_line(line)}" for line in message.splitlines()]
     for name, help_text in METRICS.items():
         if series[name]:
             lines += [f"# HELP {name} {help_text}", f"# TYPE {name} gauge"]
@@ -45,7 +47,7 @@ def prometheus(result: Matrix, at: datetime) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _samples(result: Matrix, at: datetime) -> Iterator[tuple[str, Mapping[str, str], float]]:
+def _samples(result: Matrix, at: datetime, reason: str) -> Iterator[tuple[str, Mapping[str, str], float]]:
     network = {"network": result.network}
     for pair in result.pairs:
         ends = network | {"source": pair.source, "target": pair.target}
@@ -64,6 +66,8 @@ def _samples(result: Matrix, at: datetime) -> Iterator[tuple[str, Mapping[str, s
         yield "overweave_packets_in_clear", network | {"host": host}, sent.clear
         yield "overweave_packets_encrypted", network | {"host": host}, sent.encrypted
     yield "overweave_proof_green", network, result.green
+    if reason:
+        yield "overweave_proof_incomplete", network | {"reason": reason}, 1
     yield "overweave_proof_seconds", network, finite(result.seconds) or 0
     yield "overweave_proof_timestamp_seconds", network, at.timestamp()
 
