@@ -199,7 +199,7 @@ def split(bed):
     bed.undo.append(lambda: gossip_of_host3(bed, "-D", "udp"))
 
     def buried():
-        bed.fab("status", "--json", str(bed.folder / "status.json")).ok()
+        bed.fab("status", "--json", str(bed.folder / "status.json"))
         return [host["sees"] for host in load(bed.folder / "status.json")["hosts"]] == [1, 1, 0]
 
     wait_for(buried, 120, "two islands")

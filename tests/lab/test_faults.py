@@ -144,7 +144,10 @@ def test_what_was_stopped_and_what_was_edited_is_set_right(deployed):
     deployed.do("host2", f"rm {DROP_IN}; systemctl daemon-reload")
     deployed.do("host3", f"sed -i s/ttl=20/ttl=200/ {DROP_IN}; systemctl daemon-reload")
     deployed.do("host3", "systemctl stop docker.socket docker.service")
-    status = deployed.fab("status").ok().out
+    ran = deployed.fab("status")
+    status = ran.out
+    assert ran.status == 1, ran
+    assert "\nNOT healthy: host1: its part of the store is stopped; " in status
     assert "consul:1.8.7 STOPPED" in status
     assert "store: none runs\n" in status
     assert "host3  20.10.5+dfsg1 DOWN" in status

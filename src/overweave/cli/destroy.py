@@ -14,6 +14,7 @@ from overweave.core.model import Fleet, Host
 from overweave.core.not_asked import unanswered
 from overweave.hosts import destroy, destroy_dead
 from overweave.inventory.hosts_option import parse_host
+from overweave.networks.declared.removal import without_listed
 from overweave.overlay.bench.untune import make_untuning
 from overweave.overlay.restarts import told_of_deleted
 from overweave.overlay.swarm_mode.staying import describe_staying
@@ -37,10 +38,10 @@ def destroy_overlay(
     """
     Remove the overlay, and leave the hosts as they were.
 
-    Removes the network, Consul with its data, the drop-in of docker.service, and images that Overweave
-    brought. Refuses while a container of yours is on the network, running or not: then nothing is removed. A
-    swarm that you use for anything else stays. With --dead it goes on without hosts that are gone for good,
-    even if they had the store or managed the swarm.
+    Removes the network, those that apply-networks made, Consul with its data, the drop-in of docker.service,
+    and images that Overweave brought. Refuses while a container of yours is on the network, running or not:
+    then nothing is removed. A swarm that you use for anything else stays. With --dead it goes on without
+    hosts that are gone for good, even if they had the store or managed the swarm.
 
     Example: fab destroy-overlay -H host1,host2 --yes
     """
@@ -72,7 +73,7 @@ def destroy_overlay(
             text.console().print("nothing to do: nothing of Overweave is here")
             return
         text.console().print(text.plan(plan, session.fleet.names))
-        for line in describe_staying(facts):
+        for line in describe_staying(without_listed(facts)):
             text.console().print(line)
         if dry_run:
             return

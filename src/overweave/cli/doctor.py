@@ -21,6 +21,7 @@ from overweave.overlay.doctor.endpoints import GONE
 from overweave.overlay.doctor.fault import Checkup
 from overweave.overlay.doctor.plan import returning, steps_for_lost_hosts
 from overweave.overlay.doctor.silent import with_silent
+from overweave.overlay.doctor.unfixable import unfixable
 from overweave.overlay.restarts import told_of_deleted
 from overweave.remote.steps import DisconnectEndpoint, Plan, RejoinNetwork, RestartEngine
 
@@ -81,7 +82,8 @@ def repair(
     after a yes; after a no, the earlier fixes stay. Faults without a known cause are reported and left alone.
 
     A host that does not answer may return with its containers. Its endpoints are removed only if you say that
-    it won't, when asked or with --gone. Exit code 0 only if nothing is left.
+    it won't, when asked or with --gone. Exit code 0 only if nothing is left; with --dry-run, only if
+    it has a repair for every error.
 
     Example: fab repair -H host1,host2 --dry-run
     """
@@ -95,8 +97,16 @@ def repair(
         if dry_run:
             checkup, facts = examine.examine(session)
             plan = doctor_repair.next_plan(session, facts, checkup, leaves.named)
-            report = Group(text.checkup(checkup), text.plan(plan, session.fleet.names))
-            run.show(report, data.plan(plan) | {"findings": data.checkup(checkup)["findings"]}, json)
+            left = unfixable(checkup, plan, leaves.named)
+            parts = [text.checkup(checkup)]
+            if plan or not left:
+                parts.append(text.plan(plan, session.fleet.names))
+            if left:
+                count = f"{len(left)} error{'s' * (len(left) > 1)}"
+                parts.append(Text(f"`fab repair` can't fix {count}: see `fix:` above", style="bold red"))
+            run.show(Group(*parts), data.plan(plan) | {"findings": data.checkup(checkup)["findings"]}, json)
+            if left:
+                raise Exit(code=UNHEALTHY)
             return
 
         def show(checkup: Checkup, plan: Plan) -> None:

@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 
-from overweave.cli.report import data, text
+from invoke.exceptions import Exit
+from rich.console import Group
+
+from overweave.cli.report import data, not_asked, text, verdict
 from overweave.core.errors import Refused
+from overweave.core.not_asked import NotAsked
 from overweave.core.parallel import each
 from overweave.overlay.look import await_engines, look, look_for_consul
 from overweave.overlay.status import summarize
@@ -14,6 +19,9 @@ from overweave.remote.facts import audit_log
 from . import session as run
 from .executor import FleetContext, cluster_task
 from .options import HOSTS, OptionGroup
+
+DOWN = 1
+"""Exit code if something is down."""
 
 
 @cluster_task(only_looks=True)
@@ -25,12 +33,25 @@ def status(
     """
     Show engines, store, gossip and networks.
 
+    Ends with a verdict. Exit code 1 if something is down: an engine, a node, the store, the leader or a peer
+    of the tunnel. Sends no packets between containers: `fab validate-overlay` does.
+
     Example: fab status -H host1,host2
     """
     with run.session(c, **hosts, goes_on=True) as session:
         facts = session.look(lambda: look(session))
-        state = summarize(facts)
-        run.show(text.state(state), data.state(state), json, session.not_asked)
+        state, missing = summarize(facts), session.not_asked or NotAsked()
+        if missing:
+            # A member that seems unknown is most likely a host that does not answer.
+            state = replace(state, unlisted=())
+        elif state.led_elsewhere and not c.host_names:
+            lacking = "manager of the swarm" if state.in_swarm else "server of the store"
+            state = replace(state, down=(*state.down, f"the inventory has no {lacking}"))
+        whole = {"healthy": state.healthy and not missing, "verdict": verdict.verdict(state, missing)}
+        report = Group(text.state(state), *verdict.lines(state, missing))
+        run.show(report, data.state(state) | whole | not_asked.data(missing), json)
+        if state.down:
+            raise Exit(code=DOWN)
 
 
 def wait_for_engines(c: FleetContext, inventory: str | None = None, seconds: float = 120.0) -> bool:

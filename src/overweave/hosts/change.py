@@ -28,6 +28,7 @@ from overweave.remote.steps import Plan, Stage
 
 from . import leave_cluster_store
 from .leave_cluster_store import Known
+from .succession import promoted
 
 ROUNDS = 4
 """Plans in a row until no host knows the removed one any more: a late packet can bring rows back."""
@@ -110,9 +111,11 @@ def until_gone(session: Session, plan: Plan, again: Callable[[], Plan], before: 
 
 def prove_others(session: Session, names: Sequence[str], change: Change) -> Change:
     """Add a proof of the hosts that stay, unless the network is missing or this state is already proven."""
+    new = promoted(change.plan)
+    hosts = (replace(h, manager=h.manager or h.name in new) for h in session.fleet.hosts if h.name in names)
     rest = replace(
         session,
-        fleet=replace(session.fleet, hosts=tuple(h for h in session.fleet.hosts if h.name in names)),
+        fleet=replace(session.fleet, hosts=tuple(hosts)),
         hosts={name: session.hosts[name] for name in names},
     )
     facts = look(rest)

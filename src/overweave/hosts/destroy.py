@@ -137,7 +137,9 @@ def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFac
         lambda name: networks.look_at_networks(session.hosts[name], devices=False),
         cancel=session.cancel,
     ).all()
-    reconciliation = removal(facts, networks_of_hosts)
+    reconciliation = removal(
+        facts, networks_of_hosts, why="it was made for the inventory, and goes with the overlay"
+    )
     refuse(reconciliation.refused)
     return reconciliation.plan, without_listed(facts)
 

@@ -12,6 +12,7 @@ from overweave.overlay.images import forget_deployment
 from overweave.overlay.network import remove_gateway_bridge
 from overweave.overlay.occupied import TASK
 from overweave.overlay.phases import make_plan_of
+from overweave.overlay.proof.noted import NOTES
 from overweave.overlay.swarm_mode import nodes as swarm_nodes
 from overweave.overlay.swarm_mode import teardown as swarm_teardown
 from overweave.remote.facts.attachments import Attachment
@@ -25,6 +26,7 @@ from overweave.remote.steps import (
     LeaveSwarm,
     Plan,
     RemoveContainer,
+    RemoveFile,
     RemoveNode,
     Stage,
     some,
@@ -32,6 +34,7 @@ from overweave.remote.steps import (
 
 from .leave_cluster_store import WHY
 from .preflight import engine_down, on_overlays, users_on_overlays
+from .succession import Succession, succession
 
 NO_LEADER = "the swarm has no leader, so no host can be removed from it"
 
@@ -40,6 +43,7 @@ def leave(live: Live, name: str, *, disconnect: bool) -> Plan:
     """Takes out a host that answers; empty if nothing is left to do. If the host was in the swarm before
     Overweave, it stays there. Raises `Refused`."""
     phases = (
+        promote_successor,
         disconnect_containers,
         remove_anchor_and_probes,
         demote_manager,
@@ -81,7 +85,11 @@ def remove_dead(live: Live, name: str, address: str) -> tuple[Plan, str]:
     manager = live.facts.manager(live.fleet.names, besides=name)
     if not manager:
         raise Refused(NO_LEADER, host=name, hint="also name a host that is a manager")
-    return make_plan_of((demote_manager, remove_node), DeadNode(name, node, manager)), node.address
+    # A new machine of the same name takes the old one's place itself.
+    successor = Succession() if name in live.fleet.names else succession(live.facts, node, name)
+    # The dead one's vote goes first: with it, a promotion that fails could cost the majority.
+    phases = (demote_manager, promote_successor, remove_node)
+    return make_plan_of(phases, DeadNode(name, node, manager, successor)), node.address
 
 
 @dataclass(frozen=True)
@@ -91,6 +99,7 @@ class DeadNode:
     name: str
     node: Node
     manager: str
+    succession: Succession
     why: str = "the host is gone for good"
 
 
@@ -106,8 +115,12 @@ class LeavingNode:
 
     @cached_property
     def manager(self) -> str:
-        """Another host that is a manager; "" for none."""
-        return self.live.facts.manager(self.live.fleet.names, besides=self.name)
+        """Another host that is a manager, or will be one in time; "" for none."""
+        return self.live.facts.manager(self.live.fleet.names, besides=self.name) or self.succession.host
+
+    @cached_property
+    def succession(self) -> Succession:
+        return succession(self.live.facts, self.node, self.name)
 
     @property
     def stays(self) -> bool:
@@ -182,12 +195,24 @@ def remove_anchor_and_probes(leaving: LeavingNode) -> Stage:
     )
 
 
+def promote_successor(host: LeavingNode | DeadNode) -> Stage:
+    """Make a worker a manager in place of the one that goes."""
+    successor = host.succession
+    if not successor.host:
+        return Stage("more managers", ())
+    # The only manager promotes its successor itself.
+    via = host.name if host.manager == successor.host else host.manager
+    why = f"it takes the place of {host.name}"
+    return Stage("more managers", (ChangeRole(via, why, successor.node, successor.host, True),))
+
+
 def demote_manager(host: LeavingNode | DeadNode) -> Stage:
     """Make a manager a worker before it goes: otherwise its vote would still count."""
     node, manager = host.node, host.manager
     if not (node and node.manager and manager):
         return Stage("fewer managers", ())
-    return Stage("fewer managers", (ChangeRole(manager, WHY, node.id, host.name, False),))
+    why = "; ".join(filter(None, (WHY, host.succession.cost)))
+    return Stage("fewer managers", (ChangeRole(manager, why, node.id, host.name, False),))
 
 
 def leave_swarm(leaving: LeavingNode) -> Stage:
@@ -208,8 +233,17 @@ def remove_bridge(leaving: LeavingNode) -> Stage:
 
 
 def remove_images_and_notes(leaving: LeavingNode) -> Stage:
-    """Remove the images that were brought along, and the note of how the host was."""
-    return Stage("what was brought along", tuple(forget_deployment(leaving.live.fleet, leaving.host)))
+    """Remove the images that were brought along, the notes of proofs, and the note of how the host was."""
+    fleet = leaving.live.fleet
+    anchored = (name for c in leaving.engine.containers if ANCHOR_LABEL in c.labels for name in c.networks)
+    proofs = (
+        RemoveFile(leaving.name, WHY, f"{NOTES}/{network}", with_folder=True)
+        for network in dict.fromkeys((fleet.network.name, *anchored))
+        if "/" not in network
+    )
+    # The host's record goes last, and takes the empty folder along.
+    rest = forget_deployment(fleet, leaving.host)
+    return Stage("what was brought along", (*proofs, *rest) if rest else ())
 
 
 def answers(swarm_facts: SwarmFacts | None, name: str, address: str) -> bool:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from overweave.overlay.cluster_store import agent as store_agent
+from overweave.overlay.swarm_mode.nodes import hosts_by_node, member_of, sitting_out
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import LOCKED, Node
 from overweave.remote.gossip.islands import islands, unseen
+from overweave.remote.steps import some
 
+from . import outage
 from .addresses import addresses
 from .tunnel.interface import is_up
 from .tunnel.move import unrouted
@@ -35,18 +38,23 @@ class HostState:
 
 @dataclass(frozen=True)
 class State:
-    """The state of a fleet. ``islands``: groups of engines whose gossip is split."""
+    """The state of a fleet. ``islands``: groups of engines whose gossip is split. ``down`` and ``unlisted``
+    are sentences; see `outage` for them and the last two."""
 
     hosts: tuple[HostState, ...]
     store: str
     islands: tuple[tuple[str, ...], ...]
     networks: tuple[str, ...]
     in_swarm: bool = False
+    down: tuple[str, ...] = ()
+    unlisted: tuple[str, ...] = ()
+    deployed: bool = True
+    led_elsewhere: bool = False
 
     @property
     def healthy(self) -> bool:
         """Every engine runs, is registered and sees all others, and so does every tunnel."""
-        return all(map(self.is_well, self.hosts))
+        return not self.down and all(map(self.is_well, self.hosts))
 
     def is_well(self, host: HostState) -> bool:
         return host.tunnel_whole and host.registered and host.sees == len(self.hosts) - 1
@@ -54,6 +62,19 @@ class State:
 
 def summarize(facts: FleetFacts) -> State:
     """The state of all hosts, of their store or swarm, and of their overlays."""
+    alike: dict[str, list[str]] = {}
+    for name, what in outage.down(facts):
+        alike.setdefault(what, []).extend([name] if name else [])
+    return replace(
+        _describe(facts),
+        down=tuple(f"{some(names)}: {what}" if names else what for what, names in alike.items()),
+        unlisted=tuple(outage.unlisted(facts)),
+        deployed=outage.is_deployed(facts),
+        led_elsewhere=outage.is_led_elsewhere(facts),
+    )
+
+
+def _describe(facts: FleetFacts) -> State:
     fleet = facts.fleet
     advertise, _ = addresses(facts)
     unseen_by = unseen(facts.views)
@@ -62,6 +83,7 @@ def summarize(facts: FleetFacts) -> State:
     ready = _count_ready(facts)
     hosts = []
     networks: dict[str, list[str]] = {}
+    expected: dict[str, set[str]] = {}
     for name in fleet.names:
         engine = facts.hosts[name].engine
         own_address = advertise.get(name)
@@ -82,9 +104,11 @@ def summarize(facts: FleetFacts) -> State:
             if network.driver == "overlay":
                 line = f"{network.name} {', '.join(network.subnets)} ({network.scope}, id {network.id[:12]})"
                 networks.setdefault(line, []).append(name)
+                if line not in expected:
+                    expected[line] = _expected_on(facts, network.name)
     if fleet.in_swarm:
         swarm = _describe_swarm(facts) + _describe_late_certificate(facts)
-        return State(tuple(hosts), swarm, (), _describe_networks(networks, len(hosts)), in_swarm=True)
+        return State(tuple(hosts), swarm, (), _describe_networks(networks, expected), in_swarm=True)
     where = f"at {fleet.store.place}" if fleet.store.external else f"on {', '.join(fleet.servers)}"
     leader = f"{fleet.store.title} {where}, " + (
         f"leader {facts.store.leader}, {len(facts.store.nodes)} engines registered"
@@ -95,7 +119,7 @@ def summarize(facts: FleetFacts) -> State:
         tuple(hosts),
         leader if facts.store else "none runs",
         tuple(islands(facts.views)),
-        _describe_networks(networks, len(hosts)),
+        _describe_networks(networks, expected),
     )
 
 
@@ -110,9 +134,22 @@ def _describe_tunnel(host: HostFacts, *, past: bool) -> tuple[str, bool]:
     return f"{tunnel.answering} of {len(tunnel.entries)}{relays}", tunnel.answering == len(tunnel.entries)
 
 
-def _describe_networks(networks: Mapping[str, Sequence[str]], hosts: int) -> tuple[str, ...]:
+def _expected_on(facts: FleetFacts, network: str) -> set[str]:
+    """The hosts that should list a network. A worker of a swarm lists only those that its containers use."""
+    names = set(facts.fleet.names)
+    if not facts.fleet.in_swarm:
+        return names
+    if network == facts.fleet.network.name:
+        return names - sitting_out(facts).keys()
+    return {name for name in names if member_of(facts.hosts[name]).manager}
+
+
+def _describe_networks(
+    networks: Mapping[str, Sequence[str]], expected: Mapping[str, set[str]]
+) -> tuple[str, ...]:
     return tuple(
-        line if len(on) == hosts else f"{line}, only on {', '.join(on)}" for line, on in networks.items()
+        line if expected[line] <= {*on} else f"{line}, only on {', '.join(on)}"
+        for line, on in networks.items()
     )
 
 
@@ -139,7 +176,8 @@ def _describe_swarm(facts: FleetFacts) -> str:
         return "no manager of a swarm answers"
     nodes = facts.swarm.nodes.values()
     ready = sum(node.ready for node in nodes)
-    leader = f"leader {facts.swarm.leader}" if facts.swarm.leader else "no leader"
+    names = hosts_by_node(facts)
+    leader = next((f"leader {names.get(node.id, node.name)}" for node in nodes if node.leader), "no leader")
     return f"swarm, {leader}, {ready} of {len(nodes)} nodes ready"
 
 

@@ -75,13 +75,9 @@ def test_containers_on_the_overlay_are_seen_and_let_go_only_when_that_is_asked_f
     assert plan.steps[0] == LeaveNetwork("host3", "the host leaves", "app", NETWORK, "overweave")
 
 
-def test_the_last_manager_among_the_hosts_that_are_named_does_not_leave(fleet):
+def test_a_manager_among_the_hosts_that_are_named_removes_the_node(fleet):
     plan, _ = make_leave(fleet.session("host1", "host3"), "host3")
     assert kinds(plan)[-1] == (RemoveNode, "host1")
-    alone = Fleet(2, **SWARM).begin()
-    assert refused(make_leave, alone.session(), "host1").startswith(
-        "host1: none of the other hosts given is a manager of the swarm: "
-    )
 
 
 def recorder():

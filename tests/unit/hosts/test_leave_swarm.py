@@ -18,6 +18,8 @@ from overweave.remote.facts.before import Before
 from overweave.remote.facts.swarm.nodes import Node, SwarmFacts
 from overweave.remote.steps import ChangeRole, LeaveNetwork, LeaveSwarm, Plan, RemoveNode
 
+COSTS = "the host leaves; no worker can take its place: with 2 managers, the swarm has no leader as soon as 1 fails"
+
 
 @pytest.fixture
 def overlay():
@@ -75,6 +77,7 @@ def test_a_worker_leaves_and_is_as_it_was():
         "-- what the engine made",
         "host3: remove network docker_gwbridge [destructive] (the swarm's engine made it)",
         "-- what was brought along",
+        "host3: remove /var/lib/overweave/proven/overweave and its folder (the host leaves)",
         "host3: remove image busybox:1.36 (the deployment brought it)",
         "host3: remove /var/lib/overweave/before.json and its folder (the host is as it was)",
     ]
@@ -85,7 +88,7 @@ def test_a_manager_is_a_worker_before_it_goes(overlay):
     at = shown.index("-- fewer managers")
     assert shown[at : at + 6] == [
         "-- fewer managers",
-        "host2: make host1 a worker of the swarm (the host leaves)",
+        f"host2: make host1 a worker of the swarm ({COSTS})",
         "-- the swarm",
         "host1: leave the swarm [destructive] (the host leaves)",
         "-- its node",
@@ -193,8 +196,22 @@ NO_OTHER = (
 )
 
 
-def test_the_only_manager_does_not_leave():
+def roles(plan):
+    return [(step.host, step.name, step.manager) for step in plan.steps if isinstance(step, ChangeRole)]
+
+
+def test_the_only_manager_hands_over_to_a_worker():
     overlay = empty(SwarmOverlay(managers=1), "host1")
+    plan = left(overlay, "host1")
+    assert roles(plan) == [("host1", "host2", True), ("host2", "host1", False)]
+    overlay.site.carry_out(Plan(plan.stages[:1]))
+    assert roles(left(overlay, "host1")) == [("host2", "host1", False)], "after an interruption"
+    overlay.site.carry_out(left(overlay, "host1"))
+    assert overlay.site.has_quorum
+
+
+def test_the_only_manager_does_not_leave_without_a_worker_that_is_ready():
+    overlay = off(off(empty(SwarmOverlay(managers=1), "host1"), "host2"), "host3")
     assert refused(left, overlay, "host1") == f"host1: {NO_OTHER}"
 
 
@@ -288,7 +305,7 @@ def test_a_dead_worker_goes_off_the_list_by_its_name_or_its_address(by):
 def test_a_dead_manager_is_a_worker_first(overlay):
     plan, address = forgotten(off(overlay, "host3"), "host3", "10.0.0.13")
     assert plan.steps == (
-        ChangeRole("host1", "the host leaves", "n3", "host3", False),
+        ChangeRole("host1", COSTS, "n3", "host3", False),
         RemoveNode("host1", "the host is gone for good", "n3", "host3"),
     )
     assert address == "10.0.0.13"

@@ -52,7 +52,7 @@ class NoResult:
 
 
 def as_data(result: NoResult) -> dict[str, Any]:
-    why = {"task": result.task, "reason": result.reason, "error": result.message}
+    why: dict[str, Any] = {"task": result.task, "reason": result.reason, "error": result.message}
     why |= {"exit_code": result.exit_code, **not_asked.data(result.missing)}
     if result.task in PROVING and not result.dry_run:
         return data.matrix(result.proof) | why

@@ -6,12 +6,13 @@ from overweave.core.errors import Refused
 from overweave.core.findings import error, note, warning
 from overweave.core.printable import one_line
 from overweave.overlay.anchor import existing_anchors
+from overweave.overlay.outage import describe_unlisted
 from overweave.overlay.preflight.swarm_nodes import CLOSED, has_ingress
 from overweave.overlay.preflight.swarm_nodes import closed as nodes_closed
 from overweave.overlay.restarts import restart
 from overweave.overlay.swarm_mode import managers as lock
 from overweave.overlay.swarm_mode.endpoints import manager_ports
-from overweave.overlay.swarm_mode.nodes import sitting_out
+from overweave.overlay.swarm_mode.nodes import foreign_nodes, sitting_out
 from overweave.overlay.swarm_mode.strays import Kind, strays
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
@@ -147,6 +148,11 @@ def nodes(live: Live, places: Places) -> list[Fault]:
             seen = f"node {node.name} ({node.address}), which is none of these hosts, is {node.state}"
             fix = f"`docker node rm {node.id[:12]}` if it is gone for good"
             faults.append(Fault(note("swarm.others", seen, fix=fix)))
+    for node in foreign_nodes(live.facts):
+        if node.id not in ours and node.ready:
+            fix = f"add it to the inventory, or to -H; `fab remove-host {node.address}` takes it out"
+            seen, matters = describe_unlisted(node), "nothing checks or proves it"
+            faults.append(Fault(warning("nodes.strangers", seen, matters=matters, fix=fix)))
     return faults
 
 

@@ -225,9 +225,18 @@ def test_a_host_whose_engine_is_down_is_none_of_the_others():
     assert overlay.told() == [("engines.running", "host3", "the engine is down: the engine does not answer")]
 
 
-def test_nodes_of_other_hosts_are_told_only_where_they_do_not_answer(overlay):
+def test_a_node_that_the_inventory_lacks_is_a_warning(overlay):
+    overlay.site.nodes["x" * 25] = {"name": "far", "role": "worker", "address": "10.9.9.9"}
+    assert words(only(overlay))[:4] == (
+        "warning",
+        "nodes.strangers",
+        "",
+        "far (10.9.9.9, worker) is in the swarm and not in the inventory",
+    )
+
+
+def test_a_node_of_another_host_that_is_down_is_a_note(overlay):
     overlay.site.nodes |= {
-        "x" * 25: {"name": "far", "role": "worker", "address": "10.9.9.9"},
         "y" * 25: {"name": "gone", "role": "worker", "address": "10.9.9.8", "gone": 1},
     }
     assert words(only(overlay)) == (
