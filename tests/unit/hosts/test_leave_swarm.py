@@ -18,7 +18,10 @@ from overweave.remote.facts.before import Before
 from overweave.remote.facts.swarm.nodes import Node, SwarmFacts
 from overweave.remote.steps import ChangeRole, LeaveNetwork, LeaveSwarm, Plan, RemoveNode
 
-COSTS = "the host leaves; no worker can take its place: with 2 managers, the swarm has no leader as soon as 1 fails"
+COSTS = (
+    "the host leaves; no worker can take its place: "
+    "with 2 managers, the swarm has no leader as soon as 1 fails"
+)
 
 
 @pytest.fixture

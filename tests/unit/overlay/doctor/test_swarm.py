@@ -148,7 +148,8 @@ def test_what_a_manager_says_of_itself_is_one_bounded_line(overlay):
 def test_an_even_number_of_managers_is_a_warning():
     overlay = SwarmOverlay(managers=1)
     overlay.site.nodes |= {"x": {"name": "far", "role": "manager", "address": "10.9.9.9"}}
-    assert words(only(overlay)) == (
+    (even,) = (fault for fault in overlay.faults() if fault.finding.check != "nodes.strangers")
+    assert words(even) == (
         "warning",
         "swarm.managers",
         "",
@@ -457,6 +458,7 @@ def test_faults_are_told_with_the_gravest_first(overlay):
     overlay.site.nodes |= {"y": {"name": "old", "role": "worker", "gone": True}}
     assert [fault.finding.severity for fault in overlay.faults()] == [
         Severity.ERROR,
+        Severity.WARNING,
         Severity.WARNING,
         Severity.NOTE,
     ]
