@@ -18,6 +18,7 @@ from overweave.overlay.cluster_store.placement import servers_known_to
 from overweave.overlay.deploy import ROUNDS, still_different
 from overweave.overlay.look import look
 from overweave.overlay.occupied import in_use, unreached
+from overweave.overlay.outage import own_addresses
 from overweave.overlay.preflight import migration, store
 from overweave.overlay.proof.noted import forget_proof
 from overweave.overlay.session import Session
@@ -88,9 +89,7 @@ def absent(facts: FleetFacts) -> dict[str, int]:
     else:
         engines = (node.rpartition(":")[0] for node in (facts.store.nodes if facts.store else ()))
         known = dict.fromkeys((*engines, *(a for host in hosts for a in servers_known_to(host))), GOSSIP_PORT)
-    own = {address for address in known if any(host.interfaces.holding(address) for host in hosts)}
-    own |= {address for host in hosts for address in (host.advertised, member_of(host).address)}
-    return {address: known[address] for address in sorted(known.keys() - own) if ip(address)}
+    return {address: known[address] for address in sorted(known.keys() - own_addresses(facts)) if ip(address)}
 
 
 def if_gone(network: str, dead: Sequence[str], left: Sequence[str]) -> str:

@@ -30,10 +30,10 @@ def is_led_elsewhere(facts: FleetFacts) -> bool:
     """Whether no manager or store was asked, because other machines than these hosts have them."""
     if facts.fleet.in_swarm:
         known = {address for host in facts.hosts.values() for address in member_of(host).managers}
-        return facts.swarm is None and bool(known) and not known & _addresses(facts)
+        return facts.swarm is None and bool(known) and not known & own_addresses(facts)
     known = {address for host in facts.hosts.values() for address in servers_known_to(host)}
     silent = facts.store is None and not facts.fleet.store.external
-    return silent and bool(known) and not known & _addresses(facts)
+    return silent and bool(known) and not known & own_addresses(facts)
 
 
 def down(facts: FleetFacts) -> Iterator[tuple[str, str]]:
@@ -69,7 +69,7 @@ def unlisted(facts: FleetFacts) -> list[str]:
     known = {node.rpartition(":")[0] for node in facts.store.nodes} | {*facts.store.members.values()}
     return [
         f"{one_line(address, 60)} is in the store and not in the inventory"
-        for address in sorted(known - _addresses(facts))
+        for address in sorted(known - own_addresses(facts))
     ]
 
 
@@ -117,7 +117,10 @@ def _part_of_store(facts: FleetFacts, host: HostFacts) -> str:
     return ""
 
 
-def _addresses(facts: FleetFacts) -> set[str]:
+def own_addresses(facts: FleetFacts) -> set[str]:
+    """All addresses that the hosts have or advertise."""
     hosts = facts.hosts.values()
-    own = {str(a.ip) for host in hosts for interface in host.interfaces.all for a in interface.addresses}
+    interfaces = [interface for host in hosts for interface in host.interfaces.all]
+    own = {str(a.ip) for interface in interfaces for a in interface.addresses}
+    own |= {str(a.ip) for interface in interfaces for a in interface.addresses6}
     return own | {address for host in hosts for address in (host.advertised, member_of(host).address)}
