@@ -514,7 +514,7 @@ class Site:
                     assert step.with_folder != box.drop_in_folder, "it goes unless it was there before"
                     box.drop_ins = [path for path in box.drop_ins if path != step.path] or [DROP_IN]
                     box.drop_in = ""
-                else:
+                elif not step.path.startswith("/var/lib/overweave/proven/"):
                     assert step.path == RECORD_PATH
                     box.before = None
             case InstallUnit(unit=backup_timer.UNIT):

@@ -171,6 +171,7 @@ def a_node_that_is_not_named(bed):
     bed.do("host1", "docker network create -d overlay --attachable side")
     for name in ("host2", "host4"):
         swarms.run(bed, name, f"app-{name}", "--network side")
+    return {"nodes.strangers"}
 
 
 @form

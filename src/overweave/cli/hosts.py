@@ -17,6 +17,7 @@ from overweave.core.model import Fleet, Host
 from overweave.hosts import add, remove, remove_dead
 from overweave.hosts import replace as hosts_replace
 from overweave.hosts.change import Change
+from overweave.hosts.succession import promoted
 from overweave.inventory.decode import decode_text
 from overweave.inventory.hosts_option import parse_host
 from overweave.inventory.yaml_text import lines_of
@@ -178,6 +179,10 @@ def remove_host(
             if result.plan
             else f"nothing to do: no host knows {wanted_host.name}"
         )
+        if any(other.manager for other in wanted.hosts):
+            # Otherwise the next deployment demotes it.
+            new = [name for name in promoted(result.plan) if not wanted.host(name).manager]
+            done += "".join(f"; set `manager: true` for {name}, which took its place" for name in new)
         _conclude(
             "host-removed", (wanted_host.name,), result, progress, json, done=done + _to_remove(file, known)
         )
