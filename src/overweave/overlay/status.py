@@ -17,7 +17,7 @@ from overweave.remote.steps import some
 
 from . import outage
 from .addresses import addresses
-from .tunnel.interface import is_up
+from .tunnel.interface import in_user_space, is_up
 from .tunnel.move import unrouted
 
 
@@ -39,7 +39,7 @@ class HostState:
 @dataclass(frozen=True)
 class State:
     """The state of a fleet. ``islands``: groups of engines whose gossip is split. ``down`` and ``unlisted``
-    are sentences; see `outage` for them and the last two."""
+    are sentences; see `outage` for them and the next two."""
 
     hosts: tuple[HostState, ...]
     store: str
@@ -50,6 +50,8 @@ class State:
     unlisted: tuple[str, ...] = ()
     deployed: bool = True
     led_elsewhere: bool = False
+    user_space: tuple[str, ...] = ()
+    """Hosts whose tunnel runs in wireguard-go."""
 
     @property
     def healthy(self) -> bool:
@@ -71,6 +73,7 @@ def summarize(facts: FleetFacts) -> State:
         unlisted=tuple(outage.unlisted(facts)),
         deployed=outage.is_deployed(facts),
         led_elsewhere=outage.is_led_elsewhere(facts),
+        user_space=tuple(name for name, host in facts.hosts.items() if is_up(host) and in_user_space(host)),
     )
 
 

@@ -13,7 +13,7 @@ from overweave.overlay.status import State
 
 from . import not_asked
 from .hanging import Hanging
-from .summed_up import more, split
+from .summed_up import more, named, split
 
 
 def verdict(state: State, missing: NotAsked) -> str:
@@ -37,6 +37,9 @@ def verdict(state: State, missing: NotAsked) -> str:
 
 
 def lines(state: State, missing: NotAsked) -> Iterator[RenderableType]:
+    if state.user_space:
+        slow = f"tunnel: in user space on {named(state.user_space)}, which is much slower than the kernel"
+        yield Hanging(Text(slow), 2)
     shown, left = split(state.unlisted)
     yield from (Hanging(Text(one_line(sentence), style="yellow"), 2) for sentence in shown)
     yield from more(len(left), "that are not in the inventory")
