@@ -19,7 +19,7 @@ hosts:
     manager: true             # is a manager of the swarm; default: chosen by itself, see `swarm`
   web2:
     address: 10.0.0.12
-    advertise: eth1           # interface, or an IPv4 address of the host, that faces the other hosts;
+    advertise: eth1           # interface, or an IP address of the host, that faces the other hosts;
                               # default: the one that routes to them
   web3:
     address: 10.0.0.13
