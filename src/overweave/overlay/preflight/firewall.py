@@ -164,7 +164,7 @@ def _port_of(packet: Packet) -> Port:
 
 def own_address(host: HostFacts, address: str) -> IPv4Interface | IPv6Interface:
     """One of a host's addresses, with its network."""
-    owned = (a for i in host.interfaces.all for a in i.addresses if str(a.ip) == address)
+    owned = (a for i in host.interfaces.all for a in i.of_family(address) if str(a.ip) == address)
     return next(owned, ip_interface(address))
 
 

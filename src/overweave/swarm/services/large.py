@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, UsageError
+from overweave.core.ip import with_port
 from overweave.core.parallel import each
 from overweave.core.printable import one_line
 from overweave.overlay.knock_verdicts import NotChecked, worst
@@ -70,7 +71,8 @@ def _fetch(session: Session, host: str, address: str, page: Page) -> Verdict:
     try:
         with contextlib.closing(session.hosts[host].stream(address, page.port)) as stream:
             stream.settimeout(PATIENCE)
-            stream.sendall(f"GET {page.path} HTTP/1.0\r\nHost: {address}:{page.port}\r\n\r\n".encode())
+            server = with_port(address, page.port)
+            stream.sendall(f"GET {page.path} HTTP/1.0\r\nHost: {server}\r\n\r\n".encode())
             while len(data) < SIZE + HEAD and (chunk := stream.recv(1 << 16)):
                 session.cancel.check()
                 data += chunk
