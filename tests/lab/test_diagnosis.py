@@ -215,6 +215,7 @@ def test_what_is_often_suspected_makes_nothing_red(deployed):
 
 
 def test_every_rule_has_its_fault():
-    """But those of the gossip, which take a restart (test_faults.py), and those of fleets without Perl."""
-    elsewhere = {"gossip-port", "gossip-split", "vxlan-lost", "unexplained"}
+    """But those of the gossip, which take a restart (test_faults.py), of the tunnel (test_root_cause.py) and
+    of fleets without Perl."""
+    elsewhere = {"tunnel-path", "gossip-port", "gossip-split", "vxlan-lost", "unexplained"}
     assert {rule.name for rule in RULES} == {fault.rule for fault in FAULTS} | elsewhere

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 from overweave.core.errors import Refused
 from overweave.core.findings import error, note, warning
 from overweave.core.printable import one_line
@@ -232,14 +234,20 @@ def gossip(live: Live, places: Places) -> list[Fault]:
             if (peers := live.hosts[host].peers.get(network.id)) and at not in peers:
                 displaced[host] = _displaced(live, host)
         joined_at = {host: at for host, at in joined_at.items() if host not in displaced}
-        for host in joined_at:
-            peers = live.hosts[host].peers.get(network.id)
-            missing = [other for other, at in joined_at.items() if peers is not None and at not in peers]
+        unseen = {
+            host: [other for other, at in joined_at.items() if at not in peers]
+            for host in joined_at
+            if (peers := live.hosts[host].peers.get(network.id)) is not None
+        }
+        apart = Counter(end for host, missing in unseen.items() for other in missing for end in (other, host))
+        for host, missing in unseen.items():
             if missing:
                 seen = f"the engine does not see {', '.join(missing)} in the gossip of {network.name}"
+                # The engine that lacks most others is the one that fell out.
+                outside = max(host, missing[0], key=apart.__getitem__)
                 fix = (
-                    "open TCP and UDP 7946 between them. If they are open, `systemctl restart docker` lets "
-                    "the engine join again"
+                    "`fab validate-overlay` tests the path between them. If that is open, and this lasts for "
+                    f"more than a minute: `systemctl restart docker` on {outside}"
                 )
                 fault = error("swarm.gossip", seen, matters=MATTERS, fix=fix, host=host).about(missing)
                 faults.append(Fault(fault, moment=SECONDS))

@@ -138,6 +138,7 @@ def _explain(rule: Rule, where: str, pairs: list[Directed], context: Context) ->
         "largest": _largest(pairs, context),
         "smaller_mtu": _smaller_mtu(pairs, context),
         "vxlan": context.vxlan,
+        "tunnel": context.tunnel,
     }
     return Cause(
         rule.name,

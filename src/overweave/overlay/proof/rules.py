@@ -14,6 +14,7 @@ from .matrix import ESP, WIREGUARD
 from .signs import (
     BACK_ROW_WRONG,
     DEVICE_DOWN,
+    IN_TUNNEL,
     LOSSY,
     NO_NEIGHBOUR,
     ROW_MISSING,
@@ -28,7 +29,7 @@ from .signs import (
 @dataclass(frozen=True)
 class Rule:
     """``seen`` and ``fix`` may hold ``{a}``, ``{b}`` (hosts, or the host and "the others"), ``{at_a}``,
-    ``{at_b}`` (their underlay addresses), ``{vxlan}`` (its port), ``{why}`` and ``{largest}``.
+    ``{at_b}`` (their underlay addresses), ``{vxlan}``, ``{tunnel}`` (ports), ``{why}`` and ``{largest}``.
 
     ``warns``: the rule is for green pairs.
     """
@@ -81,7 +82,8 @@ IN_CLEAR = {
 """For hosts that send packets in clear, by what should encrypt them."""
 FOLLOWS = {
     **dict.fromkeys(
-        ("underlay-dead", "vxlan-port", "vxlan-swallowed", "vxlan-lost", "unexplained"), Outage.DATA
+        ("tunnel-path", "underlay-dead", "vxlan-port", "vxlan-swallowed", "vxlan-lost", "unexplained"),
+        Outage.DATA,
     ),
     **dict.fromkeys(("gossip-port", "gossip-split", "row-missing", "names"), Outage.CONTROL),
     "mtu": Outage.SIZE,
@@ -94,6 +96,12 @@ RULES = (
         {SILENT},
         seen="some checks could not be made there: {why}",
         fix="see `journalctl -u docker` there, then prove again",
+    ),
+    rule(
+        "tunnel-path",
+        {IN_TUNNEL, "-udp", "-u:udp-4789"},
+        seen="packets don't arrive through the tunnel",
+        fix="let UDP {tunnel} pass from {a} to {b}: see the firewalls and routers between them",
     ),
     rule(
         "underlay-dead",
@@ -133,7 +141,7 @@ RULES = (
         "device-down",
         {DEVICE_DOWN},
         seen="the vxlan device in the overlay's namespace is down",
-        fix="`fab trace` shows it and the command that brings it up; an engine's restart makes it anew",
+        fix="`fab trace` shows it and the command that brings it up",
     ),
     rule(
         "row-wrong",

@@ -12,6 +12,7 @@ from overweave.overlay.doctor.lower_layers import outages
 from overweave.overlay.look import look
 from overweave.overlay.look_closer import measure_paths
 from overweave.overlay.session import Session
+from overweave.overlay.tunnel.move import unrouted
 from overweave.overlay.tunnel.relays import relays_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.gossip.islands import unseen
@@ -46,6 +47,7 @@ def prove(
         largest=measured.largest,
         vxlan=vxlan_port(facts),
         foreign=not place.stands,
+        tunnel=now.fleet.tunnel.port if red and now.fleet.tunnel and not unrouted(now) else 0,
     )
     matrix = pairs.explained(proven, context, measured.verdicts)
     matrix = replace(matrix, seconds=matrix.seconds + measured.seconds, closed=place.closed)

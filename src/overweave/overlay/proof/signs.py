@@ -25,6 +25,8 @@ DEVICE_DOWN = "device down"
 """The vxlan device of one of the two hosts is down, and its neighbour rows are gone."""
 UNDERLAY_DEAD = "underlay dead"
 """Nothing that was sent between the two hosts arrived."""
+IN_TUNNEL = "in tunnel"
+"""The underlay is the tunnel, so the hosts' own interfaces carry only its port."""
 
 
 @dataclass(frozen=True)
@@ -36,7 +38,8 @@ class Context:
     for the container of the second after the checks. ``unseen``: the hosts that a host's engine does not see
     in the gossip. ``lost``: why a host took no part. ``down``: hosts whose vxlan device is down. ``largest``:
     bytes of the largest packet that the underlay carries, if that is not enough. ``vxlan``: the UDP port of
-    VXLAN. ``foreign``: no deployment has made the network, so `network:` in the inventory is not about it."""
+    VXLAN. ``foreign``: no deployment has made the network, so `network:` in the inventory is not about it.
+    ``tunnel``: the UDP port of the tunnel that carries all pairs, 0 for none."""
 
     vteps: Mapping[str, str]
     rows: Mapping[tuple[str, str], str] = field(default_factory=dict)
@@ -47,6 +50,7 @@ class Context:
     largest: Mapping[tuple[str, str], int] = field(default_factory=dict)
     vxlan: int = VXLAN_PORT
     foreign: bool = False
+    tunnel: int = 0
 
 
 def of_pair(pair: Pair, matrix: Matrix, context: Context) -> frozenset[str]:
@@ -69,6 +73,8 @@ def of_pair(pair: Pair, matrix: Matrix, context: Context) -> frozenset[str]:
         signs.add(NO_NEIGHBOUR)
     if {a, b} & context.down:
         signs.add(DEVICE_DOWN)
+    if context.tunnel:
+        signs.add(IN_TUNNEL)
     for check, verdict in pair.underlay.items():
         signs.add(f"+u:{check}" if verdict.ok else f"-u:{check}")
     if pair.underlay and not any(verdict.ok for verdict in pair.underlay.values()):

@@ -251,8 +251,8 @@ def test_a_node_of_another_host_that_is_down_is_a_note(overlay):
 
 
 GOSSIP_FIX = (
-    "open TCP and UDP 7946 between them. If they are open, `systemctl restart docker` lets the engine join "
-    "again"
+    "`fab validate-overlay` tests the path between them. If that is open, and this lasts for more than a "
+    "minute: `systemctl restart docker` on host1"
 )
 
 
@@ -278,6 +278,7 @@ def test_islands_are_told_of_both_sides(overlay):
         ("swarm.gossip", "host2", "the engine does not see host3 in the gossip of overweave"),
         ("swarm.gossip", "host3", "the engine does not see host1, host2 in the gossip of overweave"),
     ]
+    assert {fault.finding.fix.split()[-1] for fault in overlay.faults()} == {"host3"}, "one engine restarts"
 
 
 def test_an_engine_is_to_see_only_hosts_that_have_containers_on_the_network(overlay):

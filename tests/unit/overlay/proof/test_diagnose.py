@@ -72,7 +72,7 @@ PATTERNS = [
         {"red": DEAD, "under": ()},
         {"down": frozenset({"b"}), "rows": {("a", "b"): "10.0.0.2"}},
         "the vxlan device in the overlay's namespace is down: `fab trace` shows it and the command that "
-        "brings it up; an engine's restart makes it anew",
+        "brings it up",
     ),
     (
         "row-wrong",
@@ -228,8 +228,17 @@ def test_one_pattern_one_cause(rule, shown, known, told):
     assert cause.pairs == (("a", "b"), ("b", "a"))
 
 
+@pytest.mark.parametrize("under", [("udp-4789",), UNDERLAY])
+def test_in_a_tunnel_nobody_is_told_to_open_the_ports_of_the_overlay(under):
+    (cause,) = of([pair("a", "b", red=DEAD, under=under), pair("b", "a")], tunnel=51820)
+    assert cause.summary == (
+        "a -> b: packets don't arrive through the tunnel: let UDP 51820 pass from a to b: see the firewalls "
+        "and routers between them"
+    )
+
+
 def test_every_rule_has_a_pattern():
-    assert {rule for rule, *_ in PATTERNS} == {rule.name for rule in RULES}
+    assert {"tunnel-path", *(rule for rule, *_ in PATTERNS)} == {rule.name for rule in RULES}
     assert [rule.name for rule in RULES if rule.warns] == ["loss"]
 
 
