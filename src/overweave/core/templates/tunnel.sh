@@ -20,7 +20,10 @@ load() { # [PATTERN of lines to leave out]
   sed "/^${1:-#}/d" peers.conf | wg addconf "$name" /dev/stdin ||
     sed "/^${1:-#}/d; /^Endpoint = .*[A-Za-z]/d" peers.conf | wg addconf "$name" /dev/stdin
 }
-route() { [ ! -e routes.conf ] || sh ./routes.sh up; }
+route() {
+  sh ./routes.sh up
+  sh ./guard.sh update
+}
 has_names() { grep -q '^Endpoint = .*[A-Za-z]' peers.conf; }
 now() { date +%s; }
 silent() { # [KEY]: the peers that this host has to call, or this one, if they have not answered for three minutes
@@ -39,8 +42,8 @@ pass_on() { # -I or -D: a rule for packets between other hosts, which Docker's p
 
 case $1 in
 up)
-  # First of all: from now on, strangers reach nothing of the overlay.
-  [ ! -e closed ] || sh ./guard.sh up "$name" $(cat closed) || echo "the overlay's ports could not be closed"
+  # First of all: from now on, nothing of the overlay passes outside of the tunnel.
+  sh ./guard.sh up
   [ -s private.key ] || { wg genkey > private.key.new && mv private.key.new private.key; }
   if ! ip link show dev "$name" > /dev/null 2>&1 && ! ip link add "$name" type wireguard 2> /dev/null; then
     # A program does what this kernel can't.
@@ -61,6 +64,8 @@ up)
   done
   ip address replace "$address" dev "$name"
   ip link set "$name" mtu "$mtu" up
+  # The kernel adds the route of an address only with the address.
+  [ "$(ip -4 route show dev "$name")" ] || { ip address delete "$address" dev "$name"; ip address add "$address" dev "$name"; }
   if [ "$relays" ]; then
     sysctl -qw net.ipv4.ip_forward=1
     pass_on -I
@@ -69,13 +74,14 @@ up)
   fi
   route
   # One at a time, whoever starts it.
-  if [ "$keeps" ]; then flock -n /run/overweave-routes.lock sh ./routes.sh watch & fi
+  flock -n /run/overweave-routes.watch sh ./routes.sh watch &
   if has_names; then flock -n /run/overweave-tunnel.lock sh ./tunnel.sh watch & fi
   ;;
 down)
   if command -v iptables > /dev/null; then pass_on -D || true; fi
   ip link delete "$name" 2> /dev/null || true
-  # The ports stay closed: an overlay that is encrypted must not open when its tunnel stops.
+  sh ./routes.sh up
+  # The guard stays: an overlay that is encrypted must not open when its tunnel stops.
   ;;
 meet)
   cat > peers.conf.new

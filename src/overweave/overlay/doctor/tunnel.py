@@ -9,9 +9,11 @@ from overweave.core.printable import one_line
 from overweave.overlay.tunnel.connections import has_moved
 from overweave.overlay.tunnel.interface import is_up
 from overweave.overlay.tunnel.move import unrouted
+from overweave.overlay.tunnel.phases import files_for
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.tunnel import INTERFACE, UNIT
+from overweave.remote.facts.tunnel import GUARD, GUARD_UNIT, GUARD_UNIT_FILE, INTERFACE, UNIT
+from overweave.remote.facts.tunnel_detour import LOWEST, Detour
 from overweave.remote.steps import InstallTunnel, some
 
 from .fault import Fault
@@ -19,6 +21,13 @@ from .places import Places
 
 DEPLOY, REPAIR = "`fab deploy-overlay`", "`fab repair` starts the tunnel again"
 CUT_OFF = "no packet of the overlay passes between them"
+LEAKS = "a wrong rule or route may send the overlay in clear"
+GUARD_PARTS = {
+    "table": "its rules in `nft list table inet overweave`",
+    "policies": "its policies in `ip xfrm policy`",
+    "watcher": "overweave-guard.service, which restores it",
+    "boot": f"{GUARD_UNIT}, which writes it before the engine starts",
+}
 
 
 def interfaces(live: Live, places: Places) -> list[Fault]:
@@ -32,9 +41,45 @@ def interfaces(live: Live, places: Places) -> list[Fault]:
             seen, matters = "it has no tunnel", "the overlay is to be encrypted"
             faults.append(Fault(error("tunnel.missing", seen, matters=matters, fix=DEPLOY, host=name)))
             continue
-        files = host.tunnel.files
-        faults += [Fault(one, (InstallTunnel(name, one.seen, files, files),)) for one in _unlike_files(host)]
+        files = files_for(host.tunnel.settings)
+        for one in (*_unlike_files(host), *_unguarded(host)):
+            faults.append(Fault(one, (InstallTunnel(name, one.seen, files, host.tunnel.files),)))
+        if is_up(host) and host.tunnel.detour and host.tunnel.detour.immovable:
+            faults.append(Fault(_in_the_way(host, host.tunnel.detour)))
     return faults
+
+
+def _unguarded(host: HostFacts) -> Iterator[Finding]:
+    tunnel = host.tunnel
+    if GUARD_UNIT_FILE not in tunnel.files and "no_leak" not in tunnel.files.get(GUARD, ""):
+        seen = "its guard is of an earlier version, which only closes the overlay's ports"
+        yield warning("tunnel.guard", seen, matters=LEAKS, fix="`fab repair` replaces it", host=host.name)
+        lacks = [part for part in tunnel.unguarded if part == "table" and tunnel.closed]
+    else:
+        lacks = [part for part in GUARD_PARTS if part in tunnel.unguarded]
+    if lacks:
+        seen = f"its guard lacks {', '.join(GUARD_PARTS[part] for part in lacks)}"
+        fix = "`fab repair` writes the guard again"
+        if not tunnel.tools.nft:
+            fix = f"{DEPLOY} installs nftables"
+        if "table" in lacks:
+            matters = f"strangers reach the overlay's ports, and {LEAKS}"
+            yield error("tunnel.guard", seen, matters=matters, fix=fix, host=host.name)
+        else:
+            yield warning("tunnel.guard", seen, matters=LEAKS, fix=fix, host=host.name)
+
+
+def _in_the_way(host: HostFacts, detour: Detour) -> Finding:
+    matters = "its guard drops these packets, so it is cut off"
+    if {"table", "policies"} <= set(host.tunnel.unguarded) or GUARD_UNIT_FILE not in host.tunnel.files:
+        matters = "its packets may leave in clear"
+    fix = "`fab repair` writes the tunnel's rules and routes again, before the others"
+    if rule := detour.immovable:
+        fix = (
+            f"`ip rule delete priority {rule.priority} {rule.words}`; if you need that rule, add it again "
+            f"with a priority above {LOWEST}, also in the settings of whatever has added it"
+        )
+    return error("tunnel.routes", str(detour), matters=matters, fix=fix, host=host.name)
 
 
 def _unlike_files(host: HostFacts) -> Iterator[Finding]:
@@ -57,9 +102,13 @@ def _unlike_files(host: HostFacts) -> Iterator[Finding]:
     if (link := host.interfaces.named(INTERFACE)) and link.mtu != tunnel.settings.mtu:
         seen = f"{INTERFACE} has the MTU {link.mtu}, and should have {tunnel.settings.mtu}"
         yield error("tunnel.mtu", seen, matters="large packets are split or lost", fix=REPAIR, host=name)
-    if tunnel.routes.whole and not tunnel.routed:
-        seen = "the routes that lead its overlay into the tunnel are gone, or others come first in `ip rule`"
-        yield error("tunnel.routes", seen, matters="its packets may leave in clear", fix=REPAIR, host=name)
+    detour = tunnel.detour or (Detour() if tunnel.routes.whole and not tunnel.routed else None)
+    if detour and not detour.immovable:
+        yield _in_the_way(host, detour)
+    if tunnel.stops_relaying:
+        seen = f"it relays for other hosts, but {' and '.join(tunnel.stops_relaying)}"
+        matters = "hosts that reach each other only through it may be cut off"
+        yield error("tunnel.relay", seen, matters=matters, fix=REPAIR, host=name)
 
 
 def routes(live: Live, places: Places) -> list[Fault]:

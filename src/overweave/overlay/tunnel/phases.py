@@ -15,7 +15,16 @@ from overweave.overlay.phases import make_plan_of
 from overweave.overlay.preflight.needed_ports import needs, of_vxlan
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.tunnel import CONFIG, GUARD, INTERFACE, ROUTER, SCRIPT, UNIT_FILE, Tools
+from overweave.remote.facts.tunnel import (
+    CONFIG,
+    GUARD,
+    GUARD_UNIT_FILE,
+    INTERFACE,
+    ROUTER,
+    SCRIPT,
+    UNIT_FILE,
+    Tools,
+)
 from overweave.remote.facts.tunnel_files import Settings
 from overweave.remote.steps import (
     ClosePorts,
@@ -75,13 +84,19 @@ class Deployment:
             name in self.connections.relays,
             self.advertise[name].address if name in tunnel.keeping else "",
         )
-        return {
-            SCRIPT: script("tunnel.sh"),
-            GUARD: script("tunnel-guard.sh"),
-            ROUTER: script("tunnel-routes.sh"),
-            CONFIG: settings.text(),
-            UNIT_FILE: render("tunnel.service.j2", script=SCRIPT),
-        }
+        return files_for(settings)
+
+
+def files_for(settings: Settings) -> dict[str, str]:
+    """The text of the files of a tunnel, by path."""
+    return {
+        SCRIPT: script("tunnel.sh"),
+        GUARD: script("tunnel-guard.sh"),
+        ROUTER: script("tunnel-routes.sh"),
+        CONFIG: settings.text(),
+        UNIT_FILE: render("tunnel.service.j2", script=SCRIPT),
+        GUARD_UNIT_FILE: render("tunnel-guard-first.service.j2", guard=GUARD),
+    }
 
 
 def missing_packages(tools: Tools) -> tuple[str, ...]:
@@ -121,6 +136,12 @@ def install_tunnels(deployment: Deployment) -> Stage:
             why = "it is down"
         elif (link := host.interfaces.named(INTERFACE)) and link.mtu != deployment.advertise[name].mtu:
             why = f"its MTU is {link.mtu}"
+        elif tunnel.unguarded:
+            why = "its guard is not whole"
+        elif tunnel.stops_relaying:
+            why = "it does not relay"
+        elif tunnel.detour and not tunnel.detour.immovable:
+            why = "routes lead past it"
         else:
             continue
         steps.append(InstallTunnel(name, why, files, tunnel.files))

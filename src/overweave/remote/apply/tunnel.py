@@ -8,7 +8,7 @@ from overweave.remote.facts.tunnel import (
     CLOSED,
     FOLDER,
     GUARD,
-    INTERFACE,
+    GUARD_UNIT,
     UNIT,
 )
 from overweave.remote.steps import (
@@ -20,24 +20,29 @@ from overweave.remote.steps import (
 from .files import ENABLE_UNIT
 from .world import World
 
+ENABLE_GUARD = f"systemctl --quiet enable {GUARD_UNIT}\n"
 START = """\
 systemctl reset-failed "$unit" 2> /dev/null || true
-systemctl reload-or-restart "$unit" || {
-  journalctl -u "$unit" -o cat -n 5 --no-pager 2> /dev/null
+since=$(date +%s)
+said=$(systemctl reload-or-restart "$unit" 2>&1) || {
+  # An error shows the last lines only, and those of systemd would push out the script's own.
+  journalctl --sync 2> /dev/null || true
+  journalctl -q -t "${unit%.service}" --since "@$since" -o cat --no-pager 2> /dev/null | grep . ||
+    echo "$said"
   exit 1
 }
 """
 CLOSE = """\
-file=$1 guard=$2 interface=$3
-shift 3
+file=$1 guard=$2
+shift 2
 [ $# -gt 0 ] || { rm -f "$file"; exec sh "$guard" down; }
-echo "$@" > "$file.new" && mv "$file.new" "$file" && exec sh "$guard" up "$interface" "$@"
+echo "$@" > "$file.new" && mv "$file.new" "$file" && exec sh "$guard" up
 """
 
 
 def install_tunnel(step: InstallTunnel, world: World) -> None:
     words = (word for file in step.files.items() for word in file)
-    world.writers[step.host].do(change_script(ENABLE_UNIT + START, UNIT, *words))
+    world.writers[step.host].do(change_script(ENABLE_UNIT + START + ENABLE_GUARD, UNIT, *words))
 
 
 def remove_tunnel(step: RemoveTunnel, world: World) -> None:
@@ -45,4 +50,4 @@ def remove_tunnel(step: RemoveTunnel, world: World) -> None:
 
 
 def close_ports(step: ClosePorts, world: World) -> None:
-    world.writers[step.host].do(change_script(CLOSE, CLOSED, GUARD, INTERFACE, *step.ports))
+    world.writers[step.host].do(change_script(CLOSE, CLOSED, GUARD, *step.ports))

@@ -15,6 +15,7 @@ from overweave.remote.packages import OWN as OWN_PACKAGES
 from .boot_unit import file_queries, files_there
 from .parsing import ipv4, number, properties
 from .question import Question
+from .tunnel_detour import Detour, parse_detour
 from .tunnel_files import Entry, Routes, Settings, parse_entries, parse_routes, parse_settings
 
 INTERFACE = "overweave0"
@@ -31,7 +32,9 @@ ROUTES = f"{FOLDER}/routes.conf"
 CLOSED = f"{FOLDER}/closed"
 """Has the ports that only the tunnel lets in, as in ``udp/4789``, once the overlay is in the tunnel."""
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
-FILES = (SCRIPT, GUARD, ROUTER, CONFIG, UNIT_FILE)
+GUARD_UNIT = "overweave-guard-first.service"
+GUARD_UNIT_FILE = f"/etc/systemd/system/{GUARD_UNIT}"
+FILES = (SCRIPT, GUARD, ROUTER, CONFIG, UNIT_FILE, GUARD_UNIT_FILE)
 """The files that a deployment knows beforehand. Those of the keys come from the hosts."""
 SESSION_SECONDS = 180
 """WireGuard drops a session of this age. Hosts that talk make a new one every two minutes."""
@@ -57,23 +60,34 @@ wg show "$1" dump 2> /dev/null | {
   cut -f 1,3-
 }
 """
-# Only while the rules are there, too.
-_CLOSED = """\
+_UNGUARDED = """\
 PATH=$PATH:/usr/sbin:/sbin
-nft list table inet overweave > /dev/null 2>&1 && systemctl --quiet is-active overweave-guard && cat "$1"
-true
+nft list table inet overweave > /dev/null 2>&1 || echo table
+sh "$1" check 2> /dev/null
+systemctl --quiet is-active overweave-guard || echo watcher
+[ -e "/etc/systemd/system/docker.service.requires/$2" ] || echo boot
 """
-_ROUTED = 'sh "$2" check 2> /dev/null && echo routed'
+_DETOUR = """\
+PATH=$PATH:/usr/sbin:/sbin
+way=$(sh "$1" check 2> /dev/null) || { echo "way $way"; ip -4 rule show; }
+"""
+_STOPS_RELAYING = """\
+PATH=$PATH:/usr/sbin:/sbin
+grep -qx relays=yes "$1" || exit 0
+grep -qx 1 /proc/sys/net/ipv4/ip_forward || echo "net.ipv4.ip_forward is 0"
+iptables -w 10 -C FORWARD -i "$2" -o "$2" -j ACCEPT 2> /dev/null || echo "iptables lacks its rule in FORWARD"
+"""
 QUERIES = (
     query_script(_TOOLS, *MANAGERS),
     query_script(_RUNNING, INTERFACE),
     # Most hosts have no tunnel, and need not wait for systemd.
     query_file('systemctl show "$2" -p UnitFileState,ActiveState', UNIT_FILE, UNIT),
-    query_file(_CLOSED, CLOSED),
-    query_file(_ROUTED, ROUTES, ROUTER),
+    query_file(_UNGUARDED, GUARD, GUARD_UNIT),
+    query_file(_DETOUR, ROUTER),
+    query_file(_STOPS_RELAYING, CONFIG, INTERFACE),
     query_file("date +%s", UNIT_FILE),
     OWN_PACKAGES,
-    *file_queries((PEERS, ROUTES, *FILES)),
+    *file_queries((PEERS, ROUTES, CLOSED, *FILES)),
 )
 
 
@@ -143,6 +157,9 @@ class TunnelFacts:
     - ``packages``: those that Overweave has installed on the host.
     - ``closed``: the ports that only the tunnel lets in.
     - ``routes`` are as `ROUTES` has them. ``routed``: the kernel follows them.
+    - ``detour``: where the kernel sends packets of the overlay instead of into the tunnel, None if nowhere.
+    - ``unguarded``: what the guard lacks, of ``table``, ``policies``, ``watcher``, ``boot``.
+    - ``stops_relaying``: why a relay does not forward packets.
     - ``now``: the host's time in seconds since 1970, by which handshakes have an age.
     """
 
@@ -157,6 +174,9 @@ class TunnelFacts:
     routes: Routes = field(default_factory=Routes)
     routed: bool = False
     now: int = field(default=0, compare=False)
+    detour: Detour | None = None
+    unguarded: tuple[str, ...] = ()
+    stops_relaying: tuple[str, ...] = ()
 
     @cached_property
     def settings(self) -> Settings | None:
@@ -201,7 +221,7 @@ class TunnelFacts:
 
 
 def parse_tunnel(results: Sequence[Result]) -> TunnelFacts:
-    tools, running, unit, closed, routed, now, packages, peers, routes, *files = results
+    tools, running, unit, unguarded, detour, relay, now, packages, peers, routes, closed, *files = results
     state = properties(unit.stdout)
     return TunnelFacts(
         _parse_tools(tools.stdout),
@@ -213,8 +233,11 @@ def parse_tunnel(results: Sequence[Result]) -> TunnelFacts:
         tuple(packages.stdout.split()),
         tuple(closed.stdout.split()),
         parse_routes(routes.stdout),
-        bool(routed.stdout),
+        bool(routes.stdout) and not detour.stdout,
         number(now.stdout.strip()) or 0,
+        parse_detour(detour.stdout),
+        tuple(dict.fromkeys(unguarded.stdout.split())),
+        tuple(one_line(line, 100) for line in relay.stdout.splitlines()),
     )
 
 
