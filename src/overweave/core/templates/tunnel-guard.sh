@@ -92,7 +92,7 @@ write_policies() {
 listed() { nft -s -nn list table inet overweave 2> /dev/null; }
 write_table() {
   table | nft -f - || { echo "nft can't write the rules that keep the overlay in its tunnel" >&2; exit 1; }
-  listed > $state/table || :
+  listed | cat > $state/table # SELinux may not let nft write there.
 }
 has_table() { [ -s $state/table ] && [ "$(listed)" = "$(cat $state/table)" ]; }
 has_policies() {

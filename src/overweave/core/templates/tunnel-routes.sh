@@ -40,11 +40,11 @@ rules() {
   echo "iif $name"
   echo "from $inside"
   for one in $ports; do
-    for end in sport dport; do echo "iif lo ipproto $(number "${one%/*}") $end ${one#*/}"; done
+    for end in sport dport; do echo "iif lo ipproto $(number "$one") $end ${one#*/}"; done
   done
 }
 number() { # A small system has no /etc/protocols.
-  case $1 in tcp/* | tcp) echo 6 ;; *) echo 17 ;; esac
+  case $1 in tcp*) echo 6 ;; *) echo 17 ;; esac
 }
 change_rules() { # add or delete; no error for what is so already
   # systemd-networkd deletes all rules and routes that it does not know, except the kernel's.
@@ -65,14 +65,13 @@ write() {
       echo "route replace unreachable $target metric 1000 table $table proto kernel"
     done
   } | ip -4 -force -batch - || true
-  priority=$(our_rules | sed -n '1s/:.*//p')
-  place_rules "${priority:=$table}"
-  # Only if a rule is in the way: some programs insist on being first, too.
-  first=$(ip -4 rule show | sed -n "/lookup local *\$/d; /lookup $table /d; s/:.*//p" |
+  first=$(ip -4 rule show | grep -vE "lookup (local|$table)( |\$)" | sed 's/:.*//' |
     while read -r one; do [ "$one" -le $lowest ] || echo "$one"; done | head -n 1)
-  if [ "$first" ] && [ "$first" -le "$priority" ] && has_link && [ "$(detour)" ]; then
-    place_rules $((first - 1))
-  fi
+  priority=$(our_rules | sed -n '1s/:.*//p')
+  [ "$priority" ] && [ "${first:=32766}" -le $table ] || priority=$table
+  place_rules $priority
+  # Only if a rule is in the way: some programs insist on being first, too.
+  if [ "${first:=32766}" -le $priority ] && has_link && [ "$(detour)" ]; then place_rules $((first - 1)); fi
 }
 remove_others() {
   for old in $(ip -4 route show table $table 2> /dev/null | sed 's/^[a-z]* //; s/ .*//' | sort -u); do

@@ -12,7 +12,7 @@ from overweave.overlay.tunnel.move import unrouted
 from overweave.overlay.tunnel.phases import files_for
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.tunnel import GUARD, GUARD_UNIT, GUARD_UNIT_FILE, INTERFACE, UNIT
+from overweave.remote.facts.tunnel import GUARD, GUARD_UNIT, INTERFACE, UNIT, TunnelFacts
 from overweave.remote.facts.tunnel_detour import LOWEST, Detour
 from overweave.remote.steps import InstallTunnel, some
 
@@ -49,9 +49,14 @@ def interfaces(live: Live, places: Places) -> list[Fault]:
     return faults
 
 
+def _is_of_version_1(tunnel: TunnelFacts) -> bool:
+    """Whether its guard lacks the chain for packets that leave."""
+    return "no_leak" not in tunnel.files.get(GUARD, "")
+
+
 def _unguarded(host: HostFacts) -> Iterator[Finding]:
     tunnel = host.tunnel
-    if GUARD_UNIT_FILE not in tunnel.files and "no_leak" not in tunnel.files.get(GUARD, ""):
+    if _is_of_version_1(tunnel):
         seen = "its guard is of an earlier version, which only closes the overlay's ports"
         yield warning("tunnel.guard", seen, matters=LEAKS, fix="`fab repair` replaces it", host=host.name)
         lacks = [part for part in tunnel.unguarded if part == "table" and tunnel.closed]
@@ -71,7 +76,7 @@ def _unguarded(host: HostFacts) -> Iterator[Finding]:
 
 def _in_the_way(host: HostFacts, detour: Detour) -> Finding:
     matters = "its guard drops these packets, so it is cut off"
-    if {"table", "policies"} <= set(host.tunnel.unguarded) or GUARD_UNIT_FILE not in host.tunnel.files:
+    if {"table", "policies"} <= set(host.tunnel.unguarded) or _is_of_version_1(host.tunnel):
         matters = "its packets may leave in clear"
     fix = "`fab repair` writes the tunnel's rules and routes again, before the others"
     if rule := detour.immovable:

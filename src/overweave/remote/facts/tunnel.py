@@ -73,7 +73,7 @@ way=$(sh "$1" check 2> /dev/null) || { echo "way $way"; ip -4 rule show; }
 """
 _STOPS_RELAYING = """\
 PATH=$PATH:/usr/sbin:/sbin
-grep -qx relays=yes "$1" || exit 0
+grep -qx relays=yes "$1/interface.conf" || exit 0
 grep -qx 1 /proc/sys/net/ipv4/ip_forward || echo "net.ipv4.ip_forward is 0"
 iptables -w 10 -C FORWARD -i "$2" -o "$2" -j ACCEPT 2> /dev/null || echo "iptables lacks its rule in FORWARD"
 """
@@ -84,7 +84,7 @@ QUERIES = (
     query_file('systemctl show "$2" -p UnitFileState,ActiveState', UNIT_FILE, UNIT),
     query_file(_UNGUARDED, GUARD, GUARD_UNIT),
     query_file(_DETOUR, ROUTER),
-    query_file(_STOPS_RELAYING, CONFIG, INTERFACE),
+    query_file(_STOPS_RELAYING, FOLDER, INTERFACE),
     query_file("date +%s", UNIT_FILE),
     OWN_PACKAGES,
     *file_queries((PEERS, ROUTES, CLOSED, *FILES)),

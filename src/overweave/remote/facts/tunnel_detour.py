@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from dataclasses import dataclass
 
 from overweave.core.printable import one_line
@@ -27,8 +28,8 @@ class Rule:
 
     @property
     def words(self) -> str:
-        """As ``ip rule delete`` takes them, without anything that a shell would read."""
-        return " ".join(word for word in self.text.split() if re.fullmatch(r"[\w./:@-]+", word))
+        """As ``ip rule delete`` takes them in a shell."""
+        return shlex.join(word for word in self.text.split() if word != "[detached]")
 
     def __str__(self) -> str:
         return f"`{self.priority}: {self.text}`"

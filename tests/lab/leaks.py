@@ -1,0 +1,93 @@
+"""Breaks the rules, routes, interface and firewall of host2, and captures what leaves by its eth0."""
+
+from __future__ import annotations
+
+import re
+
+FOLDER = "/etc/overweave/tunnel"
+TUNNEL = "overweave-tunnel"
+# A VPN's default route. It leads to another lab host, which is all the outside that there is.
+RULE = "ip route replace default via $router table 52; ip rule add pref 7 lookup 52"
+NO_RULES = "while ip rule delete table 4789 2> /dev/null; do :; done"
+MARK = (
+    "nft 'add table ip vpn; add chain ip vpn out { type route hook output priority 0; };"
+    " add rule ip vpn out udp dport { 4789, 7946 } meta mark set 7'"
+)
+BREAKS = {
+    "a rule before the tunnel's": RULE,
+    "a rule for marks of the firewall": f"{RULE.replace('lookup', 'fwmark 7 lookup')}; {MARK}",
+    "flushed routes": "ip route flush table 4789; ip route flush dev overweave0",
+    "a foreign route in the tunnel's table": "ip route replace $peer via $router table 4789",
+    "deleted rules, and a route to the peer": f"{NO_RULES}; ip route replace $peer via $router",
+    "the interface down": "ip link set overweave0 down; ip route flush table 4789",
+    "the interface deleted": f"ip link delete overweave0; {NO_RULES}",
+    "flushed IPsec policies, and a rule": f"ip xfrm policy flush; {RULE}",
+    "a flushed ruleset, and a rule": f"nft flush ruleset; {RULE}",
+    "a restart of nftables, and a rule": f"systemctl restart nftables; {RULE}",
+}
+"""Without the guard, each sends the overlay in clear, however it got into the tunnel."""
+
+# It holds the locks of the two programs that would repair it, so the moment before they do that lasts.
+TRY = """\
+peer={peer} router={router} inner={inner}
+ip route replace default via $router
+rm -f /tmp/captured
+tcpdump -l --immediate-mode -nni eth0 -Q out "port 4789 or port 7946 or port 2377 or udp port 9" \
+    > /tmp/captured 2>&1 &
+capture=$!
+until grep -qs listening /tmp/captured; do sleep 0.05; done
+(
+  flock 8
+  flock 9
+  {broken}
+  docker exec {container} ping -c 2 -i 0.2 -W 1 $inner || :
+  timeout 0.5 bash -c ": > /dev/tcp/$peer/7946" || :
+  # The capture has all that was before this packet.
+  bash -c "echo > /dev/udp/$router/9"
+  until grep -q "\\.9: UDP" /tmp/captured; do sleep 0.05; done
+  kill $capture
+  while ip rule delete pref 7; do :; done
+  ip route flush table 52 || :
+  ip route delete $peer via $router || :
+  ip route delete default
+  nft delete table ip vpn || :
+) 8> /run/overweave-routes.write 9> {lock} > /dev/null 2>&1
+cat /tmp/captured
+"""
+
+
+def address_of(bed, name):
+    """The one by which the overlay knows a host."""
+    return bed.do(name, f". {FOLDER}/interface.conf; echo ${{keeps:-${{address%/*}}}}").strip()
+
+
+def anchor(name):
+    return f"overweave-anchor-overweave-{name}"
+
+
+def inner_address(bed, name):
+    form = "{{.NetworkSettings.Networks.overweave.IPAddress}}"
+    return bed.do(name, f"docker inspect -f '{form}' {anchor(name)}").strip()
+
+
+def ping(bed):
+    """A command that waits until host2's container reaches host1's."""
+    once = f"docker exec {anchor('host2')} ping -c 1 -W 1 {inner_address(bed, 'host1')}"
+    return f"timeout 90 sh -c 'until {once}; do sleep 0.1; done'"
+
+
+def leaked(bed, broken, *, guarded=True):
+    """The overlay's packets that left host2 in clear while it was broken. Afterwards it works again."""
+    if not guarded:
+        bed.do("host2", f"sh {FOLDER}/guard.sh down")
+    script = TRY.format(
+        peer=address_of(bed, "host1"),
+        router=bed.lab.host("host3").address,
+        inner=inner_address(bed, "host1"),
+        container=anchor("host2"),
+        broken=broken,
+        lock="/run/overweave-guard/lock" if guarded else "/dev/null",
+    )
+    captured = bed.do("host2", script)
+    bed.do("host2", f"systemctl reload {TUNNEL}; {ping(bed)}")
+    return re.findall(r"(?m)^.* > [\d.]+\.(?:4789|7946|2377): .*|^.*\.(?:7946|2377) > .*", captured)

@@ -1,0 +1,127 @@
+"""An encrypted overlay sends nothing in clear, whatever happens to its host."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from tests.lab import drill
+from tests.lab.bed import CHECKOUT, GREEN, SLOT, bed_of, differences, fresh
+from tests.lab.leaks import BREAKS, FOLDER, RULE, TUNNEL, address_of, anchor, inner_address, leaked, ping
+from tests.lab.test_tunnel import CLEAR
+
+from overweave.lab.waiting import wait_for
+from overweave.remote.facts.tunnel import GUARD_UNIT
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+RELEASED = "tests/released/tunnel-1"
+KINDS = {"from its start": [("--encrypt",)], "later": [(), ("--encrypt", "--batch", "100%")]}
+VPN = """\
+umask 077
+printf '[Interface]\\nPrivateKey=%s\\nAddress=10.64.0.2/32\\n' $(wg genkey) > /tmp/vpn.conf
+printf '[Peer]\\nPublicKey=%s\\nAllowedIPs=0.0.0.0/0\\n' $(wg genkey | wg pubkey) >> /tmp/vpn.conf
+wg-quick up /tmp/vpn.conf > /dev/null 2>&1
+"""
+REMAINS = "ip rule; ip route show table all | grep 4789; ip xfrm policy; nft list tables | grep overweave; :"
+
+
+@pytest.fixture(scope="module", params=KINDS)
+def encrypted(request, tmp_path_factory):
+    lab = fresh(f"g{SLOT}", hosts=3, subnet=f"10.99.{130 + SLOT}.0/24", engines=["28"])
+    with bed_of(lab, tmp_path_factory.mktemp("guard")) as bed:
+        bed.make_clean()
+        had = bed.do("host2", REMAINS)
+        for words in KINDS[request.param]:
+            bed.deploy(*words).ok()
+        yield bed
+        bed.fab("destroy-overlay", "--yes").ok()
+        assert differences(bed.pristine, bed.state()) == []
+        assert bed.do("host2", REMAINS) == had
+
+
+@pytest.mark.parametrize("broken", BREAKS)
+def test_nothing_leaks_but_without_the_guard(encrypted, broken):
+    assert leaked(encrypted, BREAKS[broken]) == []
+    assert any("VXLAN" in line for line in leaked(encrypted, BREAKS[broken], guarded=False))
+
+
+def test_other_endpoints_on_the_same_ports_are_not_blocked(encrypted):
+    other = encrypted.lab.host("host1").address.rpartition(".")[0] + ".99"
+    encrypted.do("host1", f"ip address add {other}/24 dev eth0")
+    count = "nft list chain inet overweave tunnel_only | sed -n 's/.*udp.* packets \\([0-9]*\\) .*/\\1/p'"
+    before = encrypted.do("host1", count)
+    encrypted.do("host2", f"bash -c 'echo > /dev/udp/{other}/4789'")
+    wait_for(lambda: encrypted.do("host1", count) != before, 10, "it arrives")
+    encrypted.do("host1", f"ip address delete {other}/24 dev eth0")
+
+
+def test_traffic_comes_back_by_itself_after_wg_quick_and_other_rules(encrypted):
+    reaches, router = ping(encrypted), encrypted.lab.host("host3").address
+    encrypted.do("host2", f"{VPN}{reaches}; wg-quick down /tmp/vpn.conf")
+    encrypted.do(
+        "host2", f"router={router}; {RULE}; {reaches}; ip rule delete pref 7; ip route flush table 52"
+    )
+    encrypted.do("host2", f"ip route flush table 4789; {reaches}")
+    wait_for(lambda: "4789:" in encrypted.do("host2", "ip rule"), 10, "the rules have their priority again")
+
+
+def test_doctor_names_a_rule_that_nothing_can_precede_and_its_remedy_works(encrypted):
+    peer = address_of(encrypted, "host1")
+    encrypted.do("host2", f"ip route add {peer} dev eth0 table 52; ip rule add pref 1 lookup 52")
+    said = encrypted.fab("doctor").out
+    assert "host2: the rule `1: from all lookup 52`" in said
+    remedy = re.search(r"`(ip rule delete .*?)`", said)[1]
+    encrypted.do("host2", f"{remedy}; {ping(encrypted)}; ip route flush table 52")
+    encrypted.prove(GREEN, 180)
+
+
+def test_repair_writes_a_missing_guard(encrypted):
+    encrypted.do("host2", f"sh {FOLDER}/guard.sh down; systemctl --quiet disable {GUARD_UNIT}")
+    said = encrypted.fab("repair", "--yes").ok().out
+    assert "host2: its guard lacks its rules in `nft list table inet overweave`, its policies" in said
+    assert "guard" not in said.partition("; now:")[2]
+
+
+def test_the_engine_starts_only_after_the_guard(encrypted):
+    bed, host = encrypted, encrypted.lab.host("host2")
+    bed.do("host2", "printf '#!/bin/sh\\necho nft is broken >&2; exit 1' > /usr/local/sbin/nft")
+    bed.do("host2", "chmod +x /usr/local/sbin/nft; systemctl stop docker.socket docker")
+    assert not host.run(("systemctl", "start", "docker")).ok
+    assert "nft is broken" in bed.fab("repair", "--yes").said, "the script's own error"
+    bed.do("host2", f"rm /usr/local/sbin/nft; systemctl --quiet disable {TUNNEL}")
+    drill.off([host], hard=False)
+    drill.on([host])
+    assert "no_leak" in bed.do("host2", "nft list table inet overweave"), "even without the tunnel's unit"
+    bed.do("host2", f"systemctl --quiet enable --now {TUNNEL}")
+    bed.fab("repair", "--yes")
+    bed.prove(GREEN, 180)
+
+
+def install_version_1(bed, name):
+    """Runs the host's tunnel by the files of their first version, with the same settings and keys."""
+    bed.do(
+        name, f"systemctl stop {TUNNEL}; systemctl --quiet disable {GUARD_UNIT}; sh {FOLDER}/guard.sh down"
+    )
+    for path in (CHECKOUT / RELEASED).iterdir():
+        folder = "/etc/systemd/system" if path.suffix == ".service" else FOLDER
+        assert bed.lab.host(name).run(("tee", f"{folder}/{path.name}"), stdin=path.read_bytes()).ok
+    bed.do(name, f"rm /etc/systemd/system/{GUARD_UNIT}; systemctl daemon-reload; systemctl start {TUNNEL}")
+
+
+@pytest.mark.parametrize("task", ["repair", "deploy-overlay"])
+def test_files_of_version_1_get_the_guard_without_a_lost_packet(encrypted, task):
+    bed = encrypted
+    install_version_1(bed, "host2")
+    bed.do("host2", ping(bed))
+    bed.prove(GREEN, 180)
+    assert "no_leak" not in bed.do("host2", "nft list table inet overweave")
+    inside = f"docker exec {anchor('host2')}"
+    bed.do("host2", f"{inside} ping -i 0.05 {inner_address(bed, 'host1')} > /tmp/pings 2>&1 < /dev/null &")
+    assert "change the encrypted tunnel" in bed.fab(task, "--yes").ok().out
+    bed.do("host2", f"{inside} killall -INT ping; until grep -q transmitted /tmp/pings; do sleep 0.05; done")
+    answered = sorted(map(int, re.findall(r"seq=(\d+)", bed.do("host2", "cat /tmp/pings"))))
+    assert answered
+    assert answered == list(range(len(answered)))
+    assert leaked(bed, BREAKS["a flushed ruleset, and a rule"]) == []
+    assert re.search(CLEAR, bed.fab("validate-overlay").ok().out)
+    assert "tunnel" not in bed.deploy("--dry-run").ok().out
