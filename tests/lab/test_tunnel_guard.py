@@ -22,7 +22,9 @@ printf '[Interface]\\nPrivateKey=%s\\nAddress=10.64.0.2/32\\n' $(wg genkey) > /t
 printf '[Peer]\\nPublicKey=%s\\nAllowedIPs=0.0.0.0/0\\n' $(wg genkey | wg pubkey) >> /tmp/vpn.conf
 wg-quick up /tmp/vpn.conf > /dev/null 2>&1
 """
-REMAINS = "ip rule; ip route show table all | grep 4789; ip xfrm policy; nft list tables | grep overweave; :"
+REMAINS = (
+    "ip rule; ip xfrm policy; { ip route show table all; nft list tables; } | grep -E '4789|overweave' || :"
+)
 
 
 @pytest.fixture(scope="module", params=KINDS)
