@@ -17,7 +17,7 @@ BREAKS = {
     "a rule before the tunnel's": RULE,
     "a rule for marks of the firewall": f"{RULE.replace('lookup', 'fwmark 7 lookup')}; {MARK}",
     "flushed routes": "ip route flush table 4789; ip route flush dev overweave0",
-    "a foreign route in the tunnel's table": "ip route replace $peer via $router table 4789",
+    "a foreign route in the tunnel's table": "ip route replace $peer via $router dev eth0 onlink table 4789",
     "deleted rules, and a route to the peer": f"{NO_RULES}; ip route replace $peer via $router",
     "the interface down": "ip link set overweave0 down; ip route flush table 4789",
     "the interface deleted": f"ip link delete overweave0; {NO_RULES}",
