@@ -7,7 +7,7 @@ import re
 import pytest
 from tests.lab import drill
 from tests.lab.bed import CHECKOUT, GREEN, SLOT, bed_of, differences, fresh
-from tests.lab.leaks import BREAKS, FOLDER, RULE, TUNNEL, address_of, anchor, inner_address, leaked, ping
+from tests.lab.leaks import BREAKS, FOLDER, TUNNEL, address_of, anchor, inner_address, leaked, ping
 from tests.lab.test_tunnel import CLEAR
 
 from overweave.lab.waiting import wait_for
@@ -58,11 +58,11 @@ def test_other_endpoints_on_the_same_ports_are_not_blocked(encrypted):
 
 
 def test_traffic_comes_back_by_itself_after_wg_quick_and_other_rules(encrypted):
-    reaches, router = ping(encrypted), encrypted.lab.host("host3").address
+    reaches, peer = ping(encrypted), address_of(encrypted, "host1")
     encrypted.do("host2", f"{VPN}{reaches}; wg-quick down /tmp/vpn.conf")
-    encrypted.do(
-        "host2", f"router={router}; {RULE}; {reaches}; ip rule delete pref 7; ip route flush table 52"
-    )
+    # Not a default route: that would take the tunnel's own packets, too.
+    encrypted.do("host2", f"ip route add {peer} dev eth0 table 52; ip rule add pref 7 lookup 52")
+    encrypted.do("host2", f"{reaches}; ip rule delete pref 7; ip route flush table 52")
     encrypted.do("host2", f"ip route flush table 4789; {reaches}")
     wait_for(lambda: "4789:" in encrypted.do("host2", "ip rule"), 10, "the rules have their priority again")
 
