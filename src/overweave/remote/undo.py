@@ -21,6 +21,7 @@ from overweave.remote.facts.before import PATH as RECORD_PATH
 from overweave.remote.facts.store.service import UNIT as STORE
 from overweave.remote.facts.store.service import UNIT_FILE
 from overweave.remote.facts.tunnel import CLOSED, GUARD, PEERS, PRIVATE_KEY, ROUTER
+from overweave.remote.facts.tunnel import CONFIG as TUNNEL_CONFIG
 from overweave.remote.facts.tunnel import FOLDER as TUNNEL_FOLDER
 from overweave.remote.facts.tunnel import UNIT as TUNNEL
 from overweave.remote.stores import consul
@@ -223,12 +224,14 @@ def note_of(step: Step, *, swarm_is_new: bool = False) -> Note | None:
         case InstallTunnel(previous=previous) if not previous:
             return Note("last", _run("tunnel-remove.sh", TUNNEL, TUNNEL_FOLDER))
         case ClosePorts(previous=()):
-            return Note("last", f"[ ! -e {GUARD} ] || sh {GUARD} down\nrm -f {CLOSED}\n")
+            return Note("last", f"[ ! -e {GUARD} ] || sh {GUARD} down\nrm -f {CLOSED}\n" + _RELOAD_TUNNEL)
         case ClosePorts():
             return Note("last", _write_back({CLOSED: " ".join(step.previous)}) + _RELOAD_TUNNEL)
         case InstallTunnel():
-            # An engine that restarts needs the tunnel as it was.
-            return Note("service", _write_back(step.previous) + _RELOAD_TUNNEL)
+            # An engine that restarts needs the tunnel as it was. Its scripts stay: those of an earlier
+            # version would not know the guard that these have written.
+            settings = {path: text for path, text in step.previous.items() if path == TUNNEL_CONFIG}
+            return Note("service", _write_back(settings) + _RELOAD_TUNNEL)
         case RestartEngine():
             start = _START.format(shlex.join(step.stops)) if step.stops else "true\n"
             return Note("engine" if step.same else "restart", start)
