@@ -152,8 +152,8 @@ def test_a_compose_project_runs_on_two_hosts(mixed):
     api = mixed.do(here["host1"], "docker ps --quiet --filter name=shop-api").strip()
     assert answer(mixed, here[asks], question) == f"{api}\n"
     # In a swarm the same service may run on both.
-    mixed.do(here["host2"], "cd /root; docker compose up -d api")
-    both = "docker compose exec client nslookup api | grep -c ^Address.*10.211"
+    mixed.do(here["host2"], "cd /root; docker compose up -d shop-api")
+    both = "docker compose exec shop-client nslookup shop-api | grep -c ^Address.*10.211"
     wait_for(lambda: answer(mixed, here["host2"], both) == "2\n", 15, "two addresses")
 
 

@@ -15,8 +15,9 @@ BROKEN = 1
 
 @cluster_task(
     help={
-        "source": "a container: its name, the beginning of its id, or HOST:NAME",
-        "target": "the container that the packet goes to, named in the same way; or a service",
+        "source": "a container: its name, the beginning of its id, its Compose service, or HOST:NAME",
+        "target": "the container that the packet goes to, named in the same way or by an alias; or a service",
+        "port": "also try this port of the target, as in 5432 or 53/udp",
         "network": "the network to follow, if they share several",
         "capture": "capture the packet at each hop",
         "svg": "draw the path into this file; - for stdout",
@@ -33,13 +34,14 @@ def trace(
     capture: bool = False,
     svg: str | None = None,
     json: str | None = None,
+    port: str = "",
 ) -> None:
     """
     Follow a packet between two containers, hop by hop.
 
     Shows names, addresses and state of every hop as the hosts have them, and sends real packets in both
     directions. Marks the first broken hop with its remedy. Changes nothing. Exit code 1 if the packet does
-    not arrive in both directions.
+    not arrive in both directions, or nothing listens at --port.
 
     If the target is a service of the swarm, the way leads through its virtual address to one of its tasks.
 
@@ -48,12 +50,14 @@ def trace(
     # Here, and not above: every other command would wait for these imports at its start.
     from overweave.cli.report import trace_data, trace_svg, trace_text
     from overweave.networks.trace import run as trace_run
+    from overweave.networks.trace.port import parse_port
 
+    wanted = parse_port(port) if port else None
     files = output_files.wanted(json=json, svg=svg)
     progress = run.Progress()
     with run.session(c, **hosts, progress=progress, goes_on=True) as session:
         result = session.look(
-            lambda: trace_run.trace(session, source, target, network=network, watch=capture)
+            lambda: trace_run.trace(session, source, target, network=network, watch=capture, port=wanted)
         )
         if svg:
             output_files.write("svg", svg, trace_svg.trace(result))

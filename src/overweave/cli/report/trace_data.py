@@ -5,10 +5,13 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import Any
 
+from overweave.networks.trace.by_alias import Alias
 from overweave.networks.trace.echo import Echo
 from overweave.networks.trace.model import Calls, Hop, Trace, Way
+from overweave.networks.trace.port import PortCheck
 
 from .data import VERSION
+from .trace_port import port_words
 from .trace_text import verdict
 
 
@@ -30,7 +33,32 @@ def trace(result: Trace) -> dict[str, Any]:
         "back": _way(result.back) if result.back else None,
         "broken": _hop(result.broken) if result.broken else None,
         "calls": _calls(result.calls) if result.calls else None,
+        "alias": _alias(result.alias) if result.alias else None,
+        "port": _port(result.port) if result.port else None,
         "notes": list(result.notes),
+    }
+
+
+def _alias(alias: Alias) -> dict[str, Any]:
+    return {
+        "name": alias.name,
+        "ok": alias.ok,
+        "backends": [asdict(backend) for backend in alias.backends],
+        "resolved": None if alias.resolved is None else sorted(alias.resolved),
+    }
+
+
+def _port(check: PortCheck) -> dict[str, Any]:
+    return {
+        "number": check.port.number,
+        "protocol": check.port.protocol,
+        "address": check.address,
+        "ok": check.ok,
+        "arrives": check.arrives,
+        "listens": check.listens,
+        "bound": list(check.bound),
+        "other_ports": list(check.other_ports),
+        "detail": port_words(check),
     }
 
 

@@ -13,6 +13,7 @@ from overweave.core.printable import one_line
 from overweave.networks.trace.model import Hop, Kind, Space, Trace, Way
 
 from .svg import escaped, picture
+from .trace_port import alias_lines, port_words
 from .trace_text import calls_words, echo_words, seen_words, verdict
 
 NODE_WIDTH, NODE_HEIGHT, GAP = 330, 50, 16
@@ -242,6 +243,11 @@ def _foot(result: Trace, width: float) -> Iterator[tuple[str, str]]:
         yield from (
             ("good" if calls.verdict.ok else "bad", line) for line in wrap(calls_words(calls), letters)
         )
+    if alias := result.alias:
+        lines = (piece for line in alias_lines(alias) for piece in wrap(line, letters))
+        yield from (("soft" if alias.ok else "bad", line) for line in lines)
+    if port := result.port:
+        yield from (("good" if port.ok else "bad", line) for line in wrap(port_words(port), letters))
     if broken := result.broken:
         for problem in broken.problems:
             yield from (("bad", line) for line in wrap(f"{broken.where}: {problem.seen}", letters))

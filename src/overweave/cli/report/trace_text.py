@@ -15,6 +15,8 @@ from overweave.networks.trace.echo import Echo
 from overweave.networks.trace.model import Calls, Hop, Kind, Problem, Space, Trace, Way
 from overweave.overlay.knock_verdicts import is_red
 
+from .trace_port import alias_lines, port_verdict, port_words
+
 WIDTH = 80
 LABEL = 9
 
@@ -79,6 +81,11 @@ def _trace_lines(result: Trace, signs: Signs, width: int) -> Iterator[Text]:
         yield _labelled(
             "calls", calls_words(result.calls), "green" if result.calls.verdict.ok else "bold red"
         )
+    if result.alias is not None:
+        style = "bold red" if not result.alias.ok else "yellow" if len(result.alias.projects) > 1 else ""
+        yield from (_labelled("name" * (at == 0), line, style) for at, line in enumerate(alias_lines(result.alias)))
+    if result.port is not None:
+        yield _labelled("port", port_words(result.port), "green" if result.port.ok else "bold red")
     yield from (_labelled("note", note) for note in result.notes)
     yield from _broken(result)
     yield _labelled("verdict", verdict(result), "bold green" if result.ok else "bold red")
@@ -103,7 +110,14 @@ def verdict(result: Trace) -> str:
     if result.stopped is not None:
         return result.stopped.seen
     if result.ok:
-        return "the packet arrives, both ways"
+        listens = f", and a program listens at {result.port.port}" if result.port else ""
+        several = len(result.alias.projects) if result.alias else 0
+        astray = "; but the name leads into more than one project" if several > 1 else ""
+        return f"the packet arrives, both ways{listens}{astray}"
+    if result.arrives and result.broken is None:
+        if result.port and not result.port.ok:
+            return port_verdict(result.port)
+        return "the packet arrives, but the client's DNS does not know the name: run `fab doctor`"
     if result.broken is not None and result.arrives:
         return "the packet arrives, and something on its way is not as it should be"
     dead = [way for way in result.ways if way.echo and not way.echo.answered]

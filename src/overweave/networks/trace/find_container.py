@@ -14,6 +14,15 @@ MANY = 8
 """How many containers an error names."""
 
 
+def matches(word: str, rows: Sequence[Listed]) -> list[Listed]:
+    """The containers with this name, or else those whose id begins so."""
+    host, _, name = word.rpartition(":")
+    among = [row for row in rows if not host or row.host == host]
+    named = [row for row in among if row.name == name]
+    is_id = re.fullmatch(r"[0-9a-f]{4,64}", name)
+    return named or [row for row in among if is_id and row.id.startswith(name)]
+
+
 def choose(word: str, rows: Sequence[Listed], silent: Mapping[str, str]) -> Listed:
     """The container with this name, or whose id begins so. ``HOST:NAME`` chooses between equal names.
 
@@ -21,9 +30,7 @@ def choose(word: str, rows: Sequence[Listed], silent: Mapping[str, str]) -> List
     """
     host, _, name = word.rpartition(":")
     among = [row for row in rows if not host or row.host == host]
-    matching = [row for row in among if row.name == name]
-    if not matching and re.fullmatch(r"[0-9a-f]{4,64}", name):
-        matching = [row for row in among if row.id.startswith(name)]
+    matching = matches(word, rows)
     if len(matching) == 1:
         return matching[0]
     if matching:
@@ -36,7 +43,9 @@ def choose(word: str, rows: Sequence[Listed], silent: Mapping[str, str]) -> List
     if host and host not in hosts:
         raise UsageError(
             f"'{_shortened(word)}': there is no host {_shortened(host)} here",
-            hint=f"the hosts are {_some(sorted(hosts))}",
+            hint=f"give a port as in `{_shortened(host)} --port {_shortened(name)}`"
+            if name.isdigit()
+            else f"the hosts are {_some(sorted(hosts))}",
         )
     where = f" on {host}" if host else ""
     unknown = "".join(f"; {name} was not asked: {why}" for name, why in silent.items() if host in ("", name))

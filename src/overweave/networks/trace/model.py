@@ -8,7 +8,9 @@ from enum import StrEnum
 
 from overweave.overlay.proof.matrix import Verdict
 
+from .by_alias import Alias
 from .echo import Echo
+from .port import PortCheck
 
 
 class Kind(StrEnum):
@@ -148,7 +150,8 @@ class Calls:
 @dataclass(frozen=True)
 class Trace:
     """The ways ``there`` and ``back``. If there is none, they are None, and ``stopped`` says why. ``notes``
-    are no faults. ``captured``: the packets on the way there were watched. ``calls``: only to a service."""
+    are no faults. ``captured``: the packets on the way there were watched. ``calls``: only to a service.
+    ``alias``: if the target was named by one. ``port``: if one was given."""
 
     source: str
     target: str
@@ -160,6 +163,8 @@ class Trace:
     notes: tuple[str, ...] = field(default=())
     captured: bool = False
     calls: Calls | None = None
+    alias: Alias | None = None
+    port: PortCheck | None = None
 
     @property
     def ways(self) -> Iterator[Way]:
@@ -179,4 +184,5 @@ class Trace:
 
     @property
     def ok(self) -> bool:
-        return self.arrives and self.broken is None
+        checks = (check for check in (self.alias, self.port) if check)
+        return self.arrives and self.broken is None and all(check.ok for check in checks)

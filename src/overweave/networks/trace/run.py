@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from overweave.core.errors import EngineError, UsageError
@@ -13,46 +13,76 @@ from overweave.remote.facts import containers
 from overweave.remote.facts.containers import ContainerFact, Listed
 
 from . import to_service
+from .by_alias import Alias, by_service, find_alias
 from .common_network import common
-from .find_container import choose
+from .find_container import choose, matches
 from .follow import follow
 from .model import Stopped, Trace
+from .port import Port, check_port
 
 
-def trace(session: Session, source: str, target: str, *, network: str = "", watch: bool = False) -> Trace:
+def trace(
+    session: Session,
+    source: str,
+    target: str,
+    *,
+    network: str = "",
+    watch: bool = False,
+    port: Port | None = None,
+) -> Trace:
     """The way between two containers, with real packets in both directions. `choose` finds the containers.
-    A target that is no container's name may be that of a service.
+    A target that is no container's name may be that of a service, or an alias.
 
     ``network`` chooses one if they share several. ``watch``: also watch the packets on each interface.
-    Changes nothing on the hosts. Raises `UsageError` for an unknown container.
+    ``port``: also try that. Changes nothing on the hosts. Raises `UsageError` for an unknown container.
     """
     session.progress("", f"looking for {source} and {target} on {_count_hosts(session)}")
     listed, silent = _list_containers(session)
-    client = choose(source, listed, silent)
+    if not matches(source, listed):
+        source = by_service(session, source) or source
+    first = _inspect(session, choose(source, listed, silent))
     services = (
         {}
         if ":" in target or any(row.name == target for row in listed)
         else to_service.known_services(session)
     )
     if target in services:
-        (first,) = _inspect(session, [client])
-        return to_service.trace(session, first, *services[target], network=network, watch=watch)
+        return to_service.trace(session, first, *services[target], network=network, watch=watch, port=port)
     try:
-        chosen = [client, choose(target, listed, silent)]
+        second, alias = _find_target(session, first, target, network, listed, silent)
     except UsageError as e:
         e.also += [f"the services are {some(services)}"] if services else []
         raise
-    if chosen[0] == chosen[1]:
+    if (first.host, first.id) == (second.host, second.id):
         raise UsageError(
             f"{source} and {target} are the same container", hint="name two different containers"
         )
-    ends = _inspect(session, chosen)
-    first, second = ends
-    empty = Trace(f"{first.name} on {first.host}", f"{second.name} on {second.host}")
-    shared = common(first, second, network)
+    empty = Trace(f"{first.name} on {first.host}", f"{second.name} on {second.host}", alias=alias)
+    shared = common(first, second, alias.backends[0].network if alias else network)
     if isinstance(shared, Stopped):
         return replace(empty, stopped=shared)
-    return follow(session, empty, ends, shared, watch=watch)
+    result = follow(session, empty, (first, second), shared, watch=watch)
+    if port is None or result.stopped:
+        return result
+    return replace(result, port=check_port(session, first, second, shared[0].network_id, port))
+
+
+def _find_target(
+    session: Session,
+    client: ContainerFact,
+    word: str,
+    network: str,
+    listed: Sequence[Listed],
+    silent: Mapping[str, str],
+) -> tuple[ContainerFact, Alias | None]:
+    """A container's own name comes first, unless it means nothing to the client, and an alias does."""
+    named = _inspect(session, choose(word, listed, silent)) if matches(word, listed) else None
+    if named and any(named.endpoint(endpoint.network_id) for endpoint in client.endpoints):
+        return named, None
+    if client.running and (alias := find_alias(session, client, word, network)):
+        return _inspect(session, choose(alias.backends[0].word, listed, silent)), alias
+    # A service on other networks than the client's: the trace then says that they share none.
+    return named or _inspect(session, choose(by_service(session, word) or word, listed, silent)), None
 
 
 def _list_containers(session: Session) -> tuple[list[Listed], dict[str, str]]:
@@ -71,8 +101,8 @@ def _list_containers(session: Session) -> tuple[list[Listed], dict[str, str]]:
     return rows, {name: e.message for name, e in outcome.errors.items()}
 
 
-def _inspect(session: Session, chosen: Sequence[Listed]) -> list[ContainerFact]:
-    return [containers.inspect(session.hosts[row.host].engine, row.host, row.id) for row in chosen]
+def _inspect(session: Session, row: Listed) -> ContainerFact:
+    return containers.inspect(session.hosts[row.host].engine, row.host, row.id)
 
 
 def _count_hosts(session: Session) -> str:

@@ -21,6 +21,7 @@ from overweave.remote.facts.swarm.services import Service
 from .common_network import networks_of_both, no_network
 from .follow import follow, look
 from .model import Calls, Network, Stopped, Trace
+from .port import TCP, Port
 from .through_balancer import BALANCER, BalancerSandbox, from_client, name_hop, restart, virtual_hop
 
 TURNS = 12
@@ -34,10 +35,15 @@ def known_services(session: Session) -> dict[str, tuple[str, str]]:
 
 
 def trace(
-    session: Session, client: ContainerFact, manager: str, id_: str, *, network: str, watch: bool
+    session: Session, client: ContainerFact, manager: str, id_: str, *, network: str, watch: bool, port: Port | None = None
 ) -> Trace:
     """Raises `UsageError` if they don't share ``network``, and `Refused` if no call can be made."""
     service = services.inspect(session.hosts[manager].engine, id_)
+    if port and port.protocol != TCP:
+        raise UsageError(
+            f"{port}: a trace calls a service only by TCP",
+            hint=f"name the container of one of its tasks; `docker service ps {service.name}` shows their nodes",
+        )
     result = Trace(f"{client.name} on {client.host}", f"service {service.name}")
     members = each(session.hosts, lambda h: nodes.member(session.hosts[h].engine), cancel=session.cancel)
     placed = find_tasks(session, service, {its.node: host for host, its in members.values.items()})
@@ -50,7 +56,7 @@ def trace(
         seen = f"{client.host} has no balancer for {endpoint.network}, as Docker makes one since 18.09"
         return replace(result, stopped=Stopped(seen, restart(client.host)))
     session.progress("", f"calling {service.name}")
-    resolved, knocks, calls = _call(session, client, placed, endpoint.network_id)
+    resolved, knocks, calls = _call(session, client, placed, endpoint.network_id, port)
     task = _to_follow(client, placed, knocks, endpoint.network_id)
     if placed.containers[task].id == sender.id:
         seen = f"{client.name} is itself the task that {service.name} leads to"
@@ -121,13 +127,14 @@ def _table(session: Session, host: str, service: Service, network: str) -> balan
 
 
 def _call(
-    session: Session, client: ContainerFact, placed: Placed, network: str
+    session: Session, client: ContainerFact, placed: Placed, network: str, port: Port | None
 ) -> tuple[frozenset[str], list[Knock], Calls]:
     """What the service's name resolves to, and what became of calls to it."""
     service, spot = placed.service, Spot(client.host, client.sandbox)
     name, tasks, virtual = service.name_on(network), service.on(network), service.virtual.get(network)
     times = {virtual: TURNS * len(tasks)} if virtual else dict.fromkeys(tasks, 1)
-    wanted = Wanted((name,), {(address, placed.port): count for address, count in times.items()})
+    number = port.number if port else placed.port
+    wanted = Wanted((name,), {(address, number): count for address, count in times.items()})
     done = knock(session, {spot: wanted}, placed.spots)
     heard = done.heard[spot]
     if heard.problem:
@@ -137,9 +144,9 @@ def _call(
             hint="a trace to the container of one of its tasks needs no call",
         )
     knocks = [its for at_one in heard.knocks.values() for its in at_one]
-    verdict = judge_knocks(knocks, placed, done.watched, listens=bool(placed.listening))
+    verdict = judge_knocks(knocks, placed, done.watched, listens=bool(port or placed.listening))
     seen_as = tuple(sorted({its.seen_as for its in knocks if its.task}))
-    return heard.names.get(name, frozenset()), knocks, Calls(some(times), placed.port, verdict, seen_as)
+    return heard.names.get(name, frozenset()), knocks, Calls(some(times), number, verdict, seen_as)
 
 
 def _to_follow(client: ContainerFact, placed: Placed, knocks: Sequence[Knock], network: str) -> str:

@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import contextlib
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-from overweave.core.protocols import Json
+from overweave.core.errors import EngineError
+from overweave.core.printable import one_line
+from overweave.core.protocols import EngineReader, Json, unless_gone
 
-from .parsing import text
+from .parsing import reading_answer, text, texts
+
+PROJECT, SERVICE = "com.docker.compose.project", "com.docker.compose.service"
 
 
 @dataclass(frozen=True)
 class Attachment:
     """``endpoint`` is the endpoint's id, "" while the container does not run. ``created`` is in seconds
-    since 1970. ``fixed``: the user chose the container's address."""
+    since 1970. ``fixed``: the user chose the container's address. ``project`` and ``service`` are those of
+    Compose, "" for other containers."""
 
     container: str
     running: bool
@@ -24,17 +30,30 @@ class Attachment:
     address: str
     mac: str
     fixed: bool = False
+    project: str = ""
+    service: str = ""
+
+    @property
+    def has_dns(self) -> bool:
+        """Whether the engine resolves names on this network."""
+        return self.network_name not in ("bridge", "host", "none")
+
+    def names(self, aliases: Mapping[str, frozenset[str]]) -> frozenset[str]:
+        """Its names on this network, in lower case. Without ``aliases`` of its endpoint, the name of its
+        service is the one that is known."""
+        known = aliases.get(self.endpoint, (self.service,))
+        return frozenset(name.lower() for name in (self.container, *known) if name)
 
 
 def parse_attachments(containers: Iterable[Json]) -> tuple[Attachment, ...]:
-    """Read the answer to ``GET /containers/json?all=1``. It has everything, so no container needs a call of
-    its own.
+    """Read the answer to ``GET /containers/json?all=1``. It has everything but aliases.
 
     Raises `ValueError` if the answer is not as the engine's API documents it.
     """
     attachments = []
     for raw in containers:
         name = text((raw.get("Names") or ["/?"])[0]).lstrip("/")
+        labels = raw.get("Labels") or {}
         created = raw.get("Created")
         networks = (raw.get("NetworkSettings") or {}).get("Networks") or {}
         for network, endpoint in networks.items():
@@ -51,6 +70,28 @@ def parse_attachments(containers: Iterable[Json]) -> tuple[Attachment, ...]:
                     address=text(endpoint.get("IPAddress") or ""),
                     mac=text(endpoint.get("MacAddress") or "").lower(),
                     fixed=bool((endpoint.get("IPAMConfig") or {}).get("IPv4Address")),
+                    project=one_line(labels.get(PROJECT) or "", 100),
+                    service=one_line(labels.get(SERVICE) or "", 100),
                 )
             )
     return tuple(attachments)
+
+
+def list_attachments(engine: EngineReader) -> tuple[Attachment, ...]:
+    """Raises `EngineError`."""
+    with reading_answer("the engine's containers can't be read", "`docker ps -a`"):
+        return parse_attachments(engine.containers())
+
+
+def inspect_aliases(engine: EngineReader, attachments: Collection[Attachment]) -> dict[str, frozenset[str]]:
+    """The aliases of these containers, by endpoint. Each takes a call, so the first that fails ends it: an
+    engine that hangs would let all of them time out."""
+    aliases = {}
+    with contextlib.suppress(EngineError), reading_answer("a container can't be read", "`docker inspect`"):
+        for name in sorted({attachment.container for attachment in attachments}):
+            raw = unless_gone(engine.container, name) or {}
+            for endpoint in ((raw.get("NetworkSettings") or {}).get("Networks") or {}).values():
+                # Since Docker 25, only DNSNames has the host name.
+                names = (*texts(endpoint.get("Aliases")), *texts(endpoint.get("DNSNames")))
+                aliases[text(endpoint.get("EndpointID") or "")] = frozenset(names)
+    return aliases

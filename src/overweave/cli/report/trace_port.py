@@ -1,0 +1,61 @@
+"""What a trace found out about the target's name and port, in words."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from overweave.networks.trace.by_alias import Alias
+from overweave.networks.trace.port import TCP, PortCheck
+from overweave.overlay.knock_verdicts import MANY, some
+from overweave.overlay.knocks import CLOSED
+
+
+def alias_lines(alias: Alias) -> Iterator[str]:
+    followed, *others = alias.backends
+    if not others:
+        yield f"{alias.name} is {followed}"
+    else:
+        yield f"{alias.name} leads to {len(alias.backends)} containers; the trace follows the first:"
+        for backend in alias.backends[: 2 * MANY]:
+            hidden = alias.resolved and backend.address not in alias.resolved
+            yield f"  {backend}" + (", which DNS does not give to the client" if hidden else "")
+        if len(alias.backends) > 2 * MANY:
+            yield "  and more: --json has all"
+        yield f"{others[0].word} as the target follows another"
+    if len(alias.projects) > 1:
+        yield "they are not of one Compose project: give each project's service a name of its own"
+    if not alias.ok:
+        yield f"the client's DNS gives {some(alias.resolved or ()) or 'no address'} for it"
+
+
+def port_words(check: PortCheck) -> str:
+    """Whether the packet arrives, and whether something listens."""
+    if check.problem:
+        fate = f"not sent: {check.problem}"
+    elif check.arrives is None and not check.answer:
+        fate = "no answer, and the target could not be watched"
+    elif check.arrives is False:
+        fate = "the packet is refused before it arrives" if check.answer else "the packet does NOT arrive"
+    elif check.port.protocol == TCP and not check.answer:
+        fate = "the packet arrives, and NO answer comes back"
+    else:
+        fate = "the packet arrives"
+    return f"{check.address}, {check.port}: {fate}; {_listener(check)}"
+
+
+def port_verdict(check: PortCheck) -> str:
+    """Why a port fails although pings pass."""
+    if not check.listens:
+        return f"the network works, but at {check.port} {_listener(check)}"
+    if check.problem or (check.arrives is None and check.answer != CLOSED):
+        return f"pings pass, and {check.port} could not be checked"
+    return f"pings pass and {check.port} does not: look for a firewall rule in the containers or on their hosts"
+
+
+def _listener(check: PortCheck) -> str:
+    if check.listens:
+        return "a program listens"
+    if check.bound:
+        return f"the program listens only on {some(check.bound)}: let it listen on 0.0.0.0"
+    others = ", ".join(map(str, check.other_ports[:MANY])) + ", ..." * (len(check.other_ports) > MANY)
+    return "nothing listens" + (f" (the container listens at {others})" if others else "")
