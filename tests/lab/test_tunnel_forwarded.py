@@ -39,6 +39,6 @@ def test_endpoints_stay_and_packets_fit_the_path(tmp_path):
 
         bed.deploy("--replace-network", "--mtu", "9001").ok()
         assert fragments_of_a_proof(bed) > 0
-        said = " ".join(bed.fab("doctor").out.split())
+        said = " ".join(bed.fab("preflight").ok().out.split())
         assert "the tunnel has the MTU 8921, and 1420 fit" in said
         assert "--replace-network --mtu 1500" in said

@@ -36,7 +36,7 @@ CHECKS = {
     Layer.TUNNEL: "tunnel",
     Layer.CONTROL: "endpoints gossip nodes store swarm engines.store addresses.free addresses.use",
     Layer.DATA: "containers network rows vxlan pairs.loss pairs.mtu pairs.round-trip",
-    Layer.NAMES: "endpoints.names",
+    Layer.NAMES: "endpoints.names endpoints.aliases",
 }
 """The checks of each layer, by their whole name or by the part before the dot."""
 OVERLAY = Outage.CONTROL | Outage.DATA

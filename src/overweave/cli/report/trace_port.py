@@ -26,6 +26,8 @@ def alias_lines(alias: Alias) -> Iterator[str]:
         yield "they are not of one Compose project: give each project's service a name of its own"
     if not alias.ok:
         yield f"the client's DNS gives {some(alias.resolved or ()) or 'no address'} for it"
+    elif unknown := (alias.resolved or frozenset()) - {backend.address for backend in alias.backends}:
+        yield f"the client's DNS also gives {some(unknown)}"
 
 
 def port_words(check: PortCheck) -> str:
@@ -49,7 +51,9 @@ def port_verdict(check: PortCheck) -> str:
         return f"the network works, but at {check.port} {_listener(check)}"
     if check.problem or (check.arrives is None and check.answer != CLOSED):
         return f"pings pass, and {check.port} could not be checked"
-    return f"pings pass and {check.port} does not: look for a firewall rule in the containers or on their hosts"
+    return (
+        f"pings pass and {check.port} does not: look for a firewall rule in the containers or on their hosts"
+    )
 
 
 def _listener(check: PortCheck) -> str:

@@ -83,7 +83,9 @@ def _trace_lines(result: Trace, signs: Signs, width: int) -> Iterator[Text]:
         )
     if result.alias is not None:
         style = "bold red" if not result.alias.ok else "yellow" if len(result.alias.projects) > 1 else ""
-        yield from (_labelled("name" * (at == 0), line, style) for at, line in enumerate(alias_lines(result.alias)))
+        yield from (
+            _labelled("name" * (at == 0), line, style) for at, line in enumerate(alias_lines(result.alias))
+        )
     if result.port is not None:
         yield _labelled("port", port_words(result.port), "green" if result.port.ok else "bold red")
     yield from (_labelled("note", note) for note in result.notes)

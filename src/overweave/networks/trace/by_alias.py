@@ -59,7 +59,9 @@ def by_service(session: Session, word: str) -> str:
     `UsageError` if it has several."""
     host, _, name = word.rpartition(":")
     running = _running(session, [host] if host else session.fleet.names)
-    words = sorted({f"{at}:{one.container}" for at, its in running.items() for one in its if one.service == name})
+    words = sorted(
+        {f"{at}:{one.container}" for at, its in running.items() for one in its if one.service == name}
+    )
     if name and len(words) > 1:
         raise UsageError(
             f"'{one_line(word, 60)}' is a service with several containers: {some(words)}",

@@ -18,6 +18,7 @@ from overweave.remote.perl_program import Program
 TCP, UDP = "tcp", "udp"
 DOCKER_DNS = "127.0.0.11"
 """The engine listens there in each container, at ports of its choice."""
+EVERY_ADDRESS = ("0.0.0.0", "*", "::")  # noqa: S104
 SECONDS = 10.0
 _SOCKETS = 'nsenter --net="$1" ss -ln "--$2" | head -n 1000'
 
@@ -53,7 +54,7 @@ class PortCheck:
     @property
     def listens(self) -> bool:
         """Whether a socket takes packets for ``address``. `ss` shows one for IPv6 alone as [::]."""
-        return self.answer == OPEN or bool({self.address, "0.0.0.0", "*", "::"} & {*self.bound})
+        return self.answer == OPEN or not {self.address, *EVERY_ADDRESS}.isdisjoint(self.bound)
 
     @property
     def ok(self) -> bool:
@@ -108,7 +109,7 @@ def with_sockets(check: PortCheck, table: str) -> PortCheck:
 
 def _send_datagrams(session: Session, check: PortCheck, here: Spot, there: Spot, source: str) -> PortCheck:
     def start(spot: Spot, role: str, peer: str) -> closing[Program[_Report]]:
-        words = (role, _Report.TOKEN, peer, str(check.port.number))
+        words = (role, UDP, peer, str(check.port.number))
         host = session.hosts[spot.host]
         return closing(Program(host, "trace-udp.pl", words, _Report(), limit=1024, namespace=spot.path))
 
@@ -128,7 +129,6 @@ def _send_datagrams(session: Session, check: PortCheck, here: Spot, there: Spot,
 
 @dataclass
 class _Report:
-    TOKEN = "udp"
     words: set[str] = field(default_factory=set)
 
     def line(self, data: bytes, /) -> None:

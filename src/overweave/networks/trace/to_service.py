@@ -35,14 +35,21 @@ def known_services(session: Session) -> dict[str, tuple[str, str]]:
 
 
 def trace(
-    session: Session, client: ContainerFact, manager: str, id_: str, *, network: str, watch: bool, port: Port | None = None
+    session: Session,
+    client: ContainerFact,
+    manager: str,
+    id_: str,
+    *,
+    network: str,
+    watch: bool,
+    port: Port | None = None,
 ) -> Trace:
     """Raises `UsageError` if they don't share ``network``, and `Refused` if no call can be made."""
     service = services.inspect(session.hosts[manager].engine, id_)
     if port and port.protocol != TCP:
         raise UsageError(
             f"{port}: a trace calls a service only by TCP",
-            hint=f"name the container of one of its tasks; `docker service ps {service.name}` shows their nodes",
+            hint=f"name the container of one of its tasks: see `docker service ps {service.name}`",
         )
     result = Trace(f"{client.name} on {client.host}", f"service {service.name}")
     members = each(session.hosts, lambda h: nodes.member(session.hosts[h].engine), cancel=session.cancel)

@@ -63,8 +63,8 @@ def _fault(name: str, network: str, holders: list[tuple[str, Attachment]]) -> Fa
         "endpoints.aliases",
         f"the name {name} has several owners for containers on {network} ({owners})",
         matters="requests for it can reach the containers of another project (moby#41532)",
-        fix=f"give the service or its alias a name of its own in each project, as in {max(by_project)}-{name}; "
-        "then `docker compose up -d --remove-orphans`",
+        fix=f"give the service or its alias a name of its own in each project, "
+        f"as in {max(by_project)}-{name}; then `docker compose up -d --remove-orphans`",
     )
     return Fault(finding)
 

@@ -56,7 +56,7 @@ class FleetFacts:
       the store is to run as a service.
     - ``survey`` says how the hosts reach each other. It is filled for preflight while they have no tunnel and
       are to get one; ``pairs`` has no paths then.
-    - ``bottleneck``, for preflight and doctor, is the narrowest path below the tunnel, if it carries less
+    - ``bottleneck``, only for preflight, is the narrowest path below the tunnel, if it carries less
       than the hosts' interfaces and the tunnel would send.
     - ``swarm`` is the swarm as one of its managers sees it, None if none of the hosts is a manager.
     """
