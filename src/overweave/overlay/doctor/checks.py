@@ -8,6 +8,7 @@ from overweave.overlay.layers import rank
 from overweave.remote.facts.live import Live
 
 from . import (
+    aliases,
     backups,
     capacity,
     certificates,
@@ -48,6 +49,7 @@ CHECKS: tuple[Check, ...] = (
     endpoints.gateways,
     endpoints.unheld,
     endpoints.names,
+    aliases.shared,
     stopped.without_network,
     unplugged.without_overlay,
     leftovers.devices,

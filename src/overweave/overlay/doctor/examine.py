@@ -5,11 +5,10 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from functools import partial
 
 from overweave.core.errors import DeadlineExceeded
 from overweave.core.findings import Severity
-from overweave.core.parallel import each, meanwhile
+from overweave.core.parallel import each
 from overweave.core.protocols import Clock
 from overweave.core.waiting import wait_until
 from overweave.overlay.addresses import addresses
@@ -17,7 +16,6 @@ from overweave.overlay.layers import NO_RELAYS, Relays
 from overweave.overlay.look import look
 from overweave.overlay.look_closer import look_at_machines
 from overweave.overlay.session import Session
-from overweave.overlay.tunnel.mtu import with_bottleneck
 from overweave.overlay.tunnel.relays import relays_of
 from overweave.remote.facts import live
 from overweave.remote.facts.fleet import FleetFacts
@@ -28,6 +26,7 @@ from overweave.remote.facts.swarm import addresses as swarm_addresses
 from overweave.remote.facts.swarm import records as swarm_records
 from overweave.remote.facts.swarm.records import Own
 
+from .aliases import gather_aliases
 from .checks import faults
 from .fault import Checkup, Fault, folded
 from .lower_layers import of_hanging_hosts
@@ -42,16 +41,14 @@ def examine(session: Session) -> tuple[Checkup, Live]:
     """
     started = session.clock.monotonic()
     live = look_at_all(session)
-    # Kernels, firewalls, disks and paths don't change from one look to the next.
-    measured = meanwhile(partial(with_bottleneck, session, live.facts))
-    machines = look_at_machines(session, live.facts)
-    bottleneck = measured().bottleneck
-    live = replace(live, facts=replace(live.facts, machines=machines, bottleneck=bottleneck))
+    # Kernels, firewalls, disks and aliases don't change from one look to the next.
+    machines, aliases = look_at_machines(session, live.facts), gather_aliases(session, live)
+    live = replace(live, facts=replace(live.facts, machines=machines), aliases=aliases)
 
     def again() -> list[Fault]:
         nonlocal live
         live = look_at_all(session, quiet=True)
-        live = replace(live, facts=replace(live.facts, machines=machines, bottleneck=bottleneck))
+        live = replace(live, facts=replace(live.facts, machines=machines), aliases=aliases)
         return faults(live)
 
     first_look, relays = faults(live), relays_of(live.facts)

@@ -69,6 +69,7 @@ class Live:
     - ``records`` is None if the store does not answer.
     - ``chosen`` has the addresses that a deployment would now make the engines advertise.
     - ``assigned``, only in a swarm, has the addresses that its managers assigned, by the network's id.
+    - ``aliases``, only for doctor, has those of Compose's containers, by the endpoint's id.
     """
 
     facts: FleetFacts
@@ -76,6 +77,7 @@ class Live:
     records: Records | None
     chosen: Mapping[str, str] = field(default_factory=dict)
     assigned: Mapping[str, Assigned] = field(default_factory=dict)
+    aliases: Mapping[str, frozenset[str]] = field(default_factory=dict)
 
     @property
     def fleet(self) -> Fleet:
