@@ -38,8 +38,9 @@ class Agent(paramiko.Agent):
             else:
                 self._connect(connection)  # type: ignore[attr-defined]
         wanted = {public_key(Path(file).expanduser()) for file in files or KEY_FILES}
-        mine = [key for key in super().get_keys() if key.blob in wanted]
-        others = [key for key in super().get_keys() if key.blob not in wanted]
+        self.held = super().get_keys()
+        mine = [key for key in self.held if key.blob in wanted]
+        others = [key for key in self.held if key.blob not in wanted]
         self._offered = (*mine, *(() if only else others))
 
     def get_keys(self) -> tuple[paramiko.AgentKey, ...]:

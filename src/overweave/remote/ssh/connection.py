@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Sequence
-from pathlib import Path
 from typing import Any
 
 import fabric
@@ -13,17 +11,15 @@ import paramiko
 
 from overweave.core.ssh_settings import fill, refuse_for_shells
 
+from .login import Client
+
 
 class Connection(fabric.Connection):  # type: ignore[misc]
-    """The caller sets ``gateway``, because Fabric visits jump hosts in another order than ssh.
-
-    ``known_hosts`` are the files with which the host's key is checked.
-    """
-
-    known_hosts: Sequence[Path] = ()
+    """The caller sets ``gateway``, because Fabric visits jump hosts in another order than ssh."""
 
     def __init__(self, host: str, **options: Any) -> None:
         super().__init__(host, **options, gateway=False)
+        self.client = Client(self.ssh_config.get("certificatefile", ()))
 
     def open_gateway(self) -> paramiko.ProxyCommand | paramiko.Channel:
         if not isinstance(self.gateway, str):

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import shlex
 import socket
 from collections.abc import Collection
 
 import fabric
 import paramiko
 
-from overweave.core.errors import ConnectionProblem, HostKeyProblem, OverweaveError, Unreachable
+from overweave.core.errors import ConnectionProblem, OverweaveError, Unreachable
 
 from .connection import Connection
-from .host_keys import commands_to_forget_key, fingerprint
+from .login import NeedsAgent
 from .transport import PROHIBITED, Dropped, NotOpened
 
 NO_ANSWER = "is the host up, and its sshd running?"
@@ -28,13 +29,12 @@ def connection_problem(error: Exception, connection: Connection, name: str, seco
     if isinstance(error, OverweaveError):
         error.host = name
         return error
-    if isinstance(error, paramiko.BadHostKeyException):
-        return HostKeyProblem(
-            f"the host key of {error.hostname} has CHANGED: it is {fingerprint(error.key)}, "
-            f"known was {fingerprint(error.expected_key)}",
+    if isinstance(error, NeedsAgent):
+        return ConnectionProblem(
+            f"user {user} was not let in at {where}: {error.file} is a FIDO key, "
+            "which Overweave can use only through ssh-agent",
             host=name,
-            hint="either somebody listens in, or the host was reinstalled; if you are sure: "
-            f"{', '.join(commands_to_forget_key(connection))}, then --accept-new-host-keys",
+            hint=f"`{shlex.join(('ssh-add', str(error.file)))}`, or give another key with -i FILE",
         )
     if isinstance(error, paramiko.PasswordRequiredException):
         return ConnectionProblem(

@@ -5,65 +5,39 @@ Fabric's own policy accepts unknown keys silently. A tool that is root on a whol
 
 from __future__ import annotations
 
-import contextlib
+import base64
+import hashlib
 import os
 import shlex
-import threading
-from collections.abc import Iterator, Sequence
-from functools import lru_cache
+import subprocess
+import time
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
-import fabric
 import paramiko
-from paramiko.hostkeys import HostKeyEntry
 
 from overweave.core.errors import HostKeyProblem
 
+from . import known_hosts
 from .connection import Connection
+from .known_hosts import CA, REVOKED, Certificate, Entry
 from .settings import known_hosts_files
+from .transport import OrderedTransport
 
-_READING = threading.Lock()
+ALGORITHMS: tuple[str, ...] = paramiko.Transport._preferred_keys  # type: ignore[attr-defined]
+NEW_KEY = "the host needs a key, or a certificate, that is not revoked; no option accepts this one"
 
 
-def fingerprint(key: paramiko.PKey) -> str:
+def fingerprint(key: bytes) -> str:
     """The fingerprint as OpenSSH prints it: ``ED25519 SHA256:…``."""
-    name = key.get_name().removeprefix("ssh-").removeprefix("ecdsa-sha2-").upper()
-    return f"{name} {key.fingerprint}"
+    name = paramiko.Message(key).get_text().removeprefix("ssh-").removeprefix("ecdsa-sha2-").upper()
+    return f"{name} SHA256:{base64.b64encode(hashlib.sha256(key).digest()).decode().rstrip('=')}"
 
 
 def _open_to(do: str) -> str:
     """In a container, the user is often another one than outside (`docker run --user`)."""
     return f"who runs this, uid {os.getuid()}, has to be able to {do} it"
-
-
-class RefuseUnknown(paramiko.MissingHostKeyPolicy):
-    """Refuse an unknown key, and say which it is and how to accept it."""
-
-    def missing_host_key(self, client: paramiko.SSHClient, hostname: str, key: paramiko.PKey) -> None:
-        raise HostKeyProblem(
-            f"unknown host key of {hostname}: {fingerprint(key)}",
-            hint="compare it with `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host, "
-            "then accept it with --accept-new-host-keys",
-        )
-
-
-class AcceptNew(paramiko.MissingHostKeyPolicy):
-    """Write unknown keys to a known_hosts file, under the name that ssh's configuration gives them, if any.
-    Changed keys are still refused, by paramiko itself."""
-
-    def __init__(self, path: Path, alias: str = "") -> None:
-        self._path, self._alias = path, alias
-
-    def missing_host_key(self, client: paramiko.SSHClient, hostname: str, key: paramiko.PKey) -> None:
-        try:
-            self._path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-            # With one short line in append mode, keys that are accepted in parallel can't mix.
-            with self._path.open("a", encoding="utf-8") as file:
-                file.write(f"{self._alias or hostname} {key.get_name()} {key.get_base64()}\n")
-        except OSError as e:
-            raise HostKeyProblem(
-                f"{self._path}: the host's key can't be kept there: {e.strerror}", hint=_open_to("write")
-            ) from e
 
 
 def trust(connection: Connection, chosen: Sequence[Path], *, accept_new: bool, on_the_way: bool) -> None:
@@ -73,11 +47,11 @@ def trust(connection: Connection, chosen: Sequence[Path], *, accept_new: bool, o
     Raises `HostKeyProblem` if a file can't be read.
     """
     usual = known_hosts_files(connection.ssh_config)
-    connection.known_hosts = files = [*chosen, *(usual if on_the_way or not chosen else [])]
-    known = connection.client.get_host_keys()
+    files = [*chosen, *(usual if on_the_way or not chosen else [])]
+    entries: list[Entry] = []
     for path in files:
         try:
-            known._entries += _entries(path)
+            entries += known_hosts.read(path)
         except OSError as e:
             # As with ssh, one of several may be missing.
             only_chosen = [path] == [*chosen] and not on_the_way
@@ -87,43 +61,122 @@ def trust(connection: Connection, chosen: Sequence[Path], *, accept_new: bool, o
                 f"{path}: can't be read: {e.strerror}",
                 hint="check `known_hosts` in the inventory" if only_chosen else _open_to("read"),
             ) from e
-    if alias := connection.ssh_config.get("hostkeyalias", ""):
-        keys = known.lookup(alias)
-        known.clear()
-        if keys:
-            known[server_name(connection)] = dict(keys)
-    policy = AcceptNew(files[0], alias) if accept_new else RefuseUnknown()
+    policy = Verify(connection, entries, files[0] if accept_new else None)
+    # The client itself knows no key, so it asks the policy about each.
     connection.client.set_missing_host_key_policy(policy)
+    transport = partial(OrderedTransport, host_key_algorithms=policy.algorithms())
+    connection.connect_kwargs = {**connection.connect_kwargs, "transport_factory": transport}
 
 
-def _entries(path: Path) -> tuple[HostKeyEntry, ...]:
-    """The keys in a file. All hosts ask at once, and only the first one parses them."""
-    with _READING:
-        return _parse(path.read_text(errors="replace"))
+class Verify(paramiko.MissingHostKeyPolicy):
+    """Decides in ssh's order: revoked, certified, known, changed, known without its port, new. A new key is
+    written to ``new_keys``, or refused if that is None."""
+
+    def __init__(self, connection: Connection, entries: Sequence[Entry], new_keys: Path | None) -> None:
+        alias = connection.ssh_config.get("hostkeyalias", "")
+        self._host = (alias or str(connection.host)).lower()
+        portless = alias or connection.port == paramiko.config.SSH_PORT
+        self._name = self._host if portless else f"[{self._host}]:{connection.port}"
+        self._exact = [entry for entry in entries if entry.matches(self._name)]
+        self._portless = [] if portless else [entry for entry in entries if entry.matches(self._host)]
+        self._all = (*self._exact, *self._portless)
+        self._revocations = connection.ssh_config.get("revokedhostkeys", "")
+        self._new_keys = new_keys
+
+    def algorithms(self) -> tuple[str, ...]:
+        """A host shows one of its keys, so ask first for those that can be checked."""
+        kinds = {entry.kind for entry in self._exact or self._portless if not entry.marker}
+        known = [name for name in ALGORITHMS if ("ssh-rsa" if "rsa" in name else name) in kinds]
+        plain = [*known, *(name for name in ALGORITHMS if name not in known)]
+        certified = [f"{name}-cert-v01@openssh.com" for name in plain]
+        markers = {entry.marker for entry in self._all}
+        # Only a certificate shows that its CA is revoked.
+        revokes = REVOKED in markers or self._revocations
+        first = certified if CA in markers else certified[: len(known)] if revokes else []
+        return tuple(dict.fromkeys([*first, *plain, *certified]))
+
+    def missing_host_key(self, client: paramiko.SSHClient, hostname: str, key: paramiko.PKey) -> None:
+        shown, blob = key.asbytes(), key.public_blob
+        certificate = known_hosts.parse_certificate(blob.key_type, blob.key_blob) if blob else None
+        self._refuse_revoked(key, certificate)
+        problem = ""
+        if certificate:
+            trusted = any(entry.marker == CA and entry.key == certificate.ca for entry in self._all)
+            unknown = f"is signed by {fingerprint(certificate.ca)}, which is no {CA} for it"
+            problem = certificate.problem(self._host, time.time()) if trusted else unknown
+            if not problem:
+                return
+        elif blob:
+            problem = "is of a kind that Overweave can't verify"
+        also = f"; its certificate {problem}" if problem else ""
+        known = [entry for entry in self._exact if not entry.marker]
+        if any(entry.key == shown for entry in known or self._portless if not entry.marker):
+            return
+        if known:
+            expected = next((entry for entry in known if entry.kind == key.get_name()), known[0])
+            raise HostKeyProblem(
+                f"the host key of {self._name} has CHANGED: it is {fingerprint(shown)}, "
+                f"known was {fingerprint(expected.key)}{also}",
+                hint="either somebody listens in, or the host was reinstalled; if you are sure: "
+                f"{', '.join(dict.fromkeys(map(self._how_to_forget, known)))}, then --accept-new-host-keys",
+            )
+        if self._new_keys is None:
+            raise HostKeyProblem(
+                f"unknown host key of {self._name}: {fingerprint(shown)}{also}",
+                hint="give the host a valid certificate, or "
+                * bool(problem)
+                + "compare it with `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host, "
+                "then accept it with --accept-new-host-keys",
+            )
+        keep(self._new_keys, self._name, key)
+
+    def _refuse_revoked(self, key: paramiko.PKey, certificate: Certificate | None) -> None:
+        what = {key.asbytes(): f"the host key of {self._name}"}
+        if key.public_blob:
+            what[key.public_blob.key_blob] = f"the host certificate of {self._name}"
+        if certificate:
+            what[certificate.ca] = f"the CA that has signed the host key of {self._name}"
+        for blob, name in what.items():
+            places = [f"{e.file} line {e.line}" for e in self._all if e.marker == REVOKED and e.key == blob]
+            if self._revocations and _is_listed(blob, Path(self._revocations)):
+                places.append(self._revocations)
+            if places:
+                raise HostKeyProblem(f"{name} is revoked by {places[0]}: {fingerprint(blob)}", hint=NEW_KEY)
+
+    def _how_to_forget(self, entry: Entry) -> str:
+        if "*" in entry.hosts or "?" in entry.hosts:
+            # `ssh-keygen -R` would remove the line, and so the key of all other hosts that match it.
+            return f"add `,!{self._name}` to the names in {entry.file} line {entry.line}"
+        words = ("ssh-keygen", "-f", str(entry.file), "-R", self._name)
+        return f"`{shlex.join(words if os.access(entry.file, os.W_OK) else ('sudo', *words))}`"
 
 
-@lru_cache(maxsize=8)
-def _parse(text: str) -> tuple[HostKeyEntry, ...]:
-    """As `paramiko.HostKeys.load`, which also compares each line with all lines before it."""
-    entries = []
-    for line in map(str.strip, text.split("\n")):
-        with contextlib.suppress(paramiko.SSHException):
-            if line and not line.startswith("#") and (entry := HostKeyEntry.from_line(line)):
-                entries.append(entry)
-    return tuple(entries)
+def _is_listed(key: bytes, file: Path) -> bool:
+    """Whether ssh's `RevokedHostKeys` has a key. The file is a list of public keys, or a KRL."""
+    encoded = base64.b64encode(key)
+    try:
+        content = file.read_bytes()
+    except OSError as e:
+        raise HostKeyProblem(
+            f"{file}: can't be read: {e.strerror}", hint="check `RevokedHostKeys` in ssh's configuration"
+        ) from e
+    if not content.startswith(b"SSHKRL\n"):
+        return any(line.split()[1:2] == [encoded] for line in content.splitlines())
+    line = paramiko.Message(key).get_binary() + b" " + encoded + b"\n"
+    words = ("ssh-keygen", "-Q", "-f", str(file), "/dev/stdin")
+    # With a damaged KRL, ssh refuses every key, too.
+    return subprocess.run(words, input=line, capture_output=True, check=False).returncode != 0
 
 
-def commands_to_forget_key(connection: Connection) -> Iterator[str]:
-    """A command for each file that knows a key of the host, which removes it there."""
-    name = connection.ssh_config.get("hostkeyalias", "") or server_name(connection)
-    for file in connection.known_hosts:
-        with contextlib.suppress(OSError):
-            if paramiko.HostKeys(str(file)).lookup(name):
-                words = ("ssh-keygen", "-f", str(file), "-R", name)
-                yield f"`{shlex.join(words if os.access(file, os.W_OK) else ('sudo', *words))}`"
-
-
-def server_name(connection: fabric.Connection) -> str:
-    """The name of the host in known_hosts."""
-    usual = connection.port == paramiko.config.SSH_PORT
-    return str(connection.host) if usual else f"[{connection.host}]:{connection.port}"
+def keep(file: Path, name: str, key: paramiko.PKey) -> None:
+    """Add a key to a known_hosts file."""
+    try:
+        file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        # With one short write in append mode, keys that are accepted in parallel can't mix.
+        with file.open("ab") as out:
+            unfinished = file.read_bytes()[-1:] not in (b"", b"\n")
+            out.write(b"\n" * unfinished + f"{name} {key.get_name()} {key.get_base64()}\n".encode())
+    except OSError as e:
+        raise HostKeyProblem(
+            f"{file}: the host's key can't be kept there: {e.strerror}", hint=_open_to("write")
+        ) from e

@@ -67,11 +67,19 @@ class Settings(paramiko.SSHConfig):
         keys = [Path(fill_path(path, hostname, settings)).expanduser() for path in values["identityfile"]]
         if existing := [str(path) for path in keys if str(path) not in NO_FILES and path.exists()]:
             settings["identityfile"] = existing  # type: ignore[assignment]
-        settings["userknownhostsfile"] = values["userknownhostsfile"][0]
+        certificates, revoked = (
+            [str(Path(fill_path(path, hostname, settings)).expanduser()) for path in values.get(key, ())]
+            for key in ("certificatefile", "revokedhostkeys")
+        )
+        settings["certificatefile"] = certificates  # type: ignore[assignment]
+        if revoked and revoked != ["none"]:
+            settings["revokedhostkeys"] = revoked[0]
+        settings |= {key: values[key][0] for key in ("userknownhostsfile", "globalknownhostsfile")}
         return settings
 
 
 def known_hosts_files(settings: Mapping[str, str]) -> list[Path]:
-    """The files of the user, then that of the machine. They need not exist."""
+    """The files of the user, then those of the machine. They need not exist."""
     own = split_paths(settings.get("userknownhostsfile", "none")) or [KNOWN_HOSTS]
-    return [Path(path).expanduser() for path in (*own, "/etc/ssh/ssh_known_hosts")]
+    shared = split_paths(settings.get("globalknownhostsfile", "/etc/ssh/ssh_known_hosts"))
+    return [Path(path).expanduser() for path in (*own, *shared)]

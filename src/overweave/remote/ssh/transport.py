@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import threading
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, ClassVar
 
@@ -67,7 +68,10 @@ class OrderedTransport(paramiko.Transport):
     """Why the host hung up, if it said so."""
     silence_seconds = SILENCE_SECONDS
 
-    def __init__(self, sock: Any, *args: Any, **options: Any) -> None:
+    def __init__(
+        self, sock: Any, *args: Any, host_key_algorithms: Sequence[str] = (), **options: Any
+    ) -> None:
+        self._host_key_algorithms = host_key_algorithms
         if isinstance(sock, socket.socket) and sock.family != socket.AF_UNIX:
             # paramiko leaves Nagle's algorithm on, which holds the second of two messages back for 40 ms.
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -75,6 +79,12 @@ class OrderedTransport(paramiko.Transport):
         self._not_opened: dict[int, NotOpened] = {}
         super().__init__(self._watched, *args, **options)  # type: ignore[arg-type]
         self._channels = _Channels()
+
+    @property
+    def preferred_keys(self) -> tuple[str, ...]:
+        """paramiko always has certificates last, so a host would never show one."""
+        usual = tuple(super().preferred_keys)
+        return tuple(name for name in self._host_key_algorithms if name in usual) or usual
 
     def close(self) -> None:
         if isinstance(sock := self._watched.beneath, socket.socket):

@@ -19,7 +19,7 @@ from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel
 from overweave.remote.ssh.connect import Connector
 from overweave.remote.ssh.errors import connection_problem
-from overweave.remote.ssh.host_keys import AcceptNew
+from overweave.remote.ssh.host_keys import keep
 from overweave.remote.ssh.jump_hosts import JumpHosts
 
 
@@ -123,7 +123,7 @@ def test_a_list_of_known_keys_that_can_not_be_read_is_named(tmp_path, monkeypatc
 def test_a_key_that_can_not_be_kept_is_not_accepted():
     key = paramiko.ECDSAKey.generate(bits=256)
     with pytest.raises(HostKeyProblem) as caught:
-        AcceptNew(Path("/proc/none/known_hosts")).missing_host_key(paramiko.SSHClient(), "host1", key)
+        keep(Path("/proc/none/known_hosts"), "host1", key)
     assert str(caught.value) == (
         "/proc/none/known_hosts: the host's key can't be kept there: No such file or directory"
         f"{OPEN_TO}write it"
