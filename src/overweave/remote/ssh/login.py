@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import paramiko
+from paramiko.pkey import PublicBlob
 
 from .agent import KEY_FILES, Agent, public_key
 
@@ -71,7 +72,7 @@ class Client(paramiko.SSHClient):
         """Each certificate with its private key, from the agent or a file. ssh skips one that has none."""
         for file in self._certificates:
             with suppress(OSError, ValueError):
-                certificate = paramiko.PublicBlob.from_file(file)
+                certificate = PublicBlob.from_file(file)
                 # After its type and a nonce, a certificate has the fields of its public key.
                 fields = _after(certificate.key_blob, 2)
                 keys: list[paramiko.PKey] = [
