@@ -124,8 +124,8 @@ class EngineSilent(EngineError):
     """The engine runs and accepted a call, but did not answer in time."""
 
     usual_hint = (
-        "the engine may be waiting for a store or a disk that is gone: see `journalctl -u docker` on the "
-        "host, and run the same command again in a minute"
+        "it may be waiting for the swarm's managers, its store or a disk, and then a restart does not help: "
+        "check the network from this host to them, and `journalctl -u docker` there"
     )
 
 

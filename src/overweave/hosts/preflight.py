@@ -7,12 +7,14 @@ from collections.abc import Iterable
 from overweave.core.errors import Refused
 from overweave.core.findings import refusals as as_errors
 from overweave.core.model import PROBE_LABEL, SPEC_LABEL, Fleet
+from overweave.overlay import dead_engine
 from overweave.overlay import plan as overlay_plan
 from overweave.overlay.cluster_store import agent as store_agent
 from overweave.overlay.cluster_store.placement import servers_known_to
 from overweave.overlay.preflight import store
 from overweave.remote.facts.attachments import Attachment
 from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import (
     CreateNetwork,
@@ -70,7 +72,7 @@ def obstacles(live: Live, name: str, address: str, *, disconnect: bool) -> list[
     if not isinstance(engine, Engine):
         return []
     if not engine.running:
-        return [engine_down(name, engine.reason)]
+        return [engine_down(live.facts, name)]
     users = users_on_overlays(live, name)
     if users and not disconnect:
         return [
@@ -83,11 +85,14 @@ def obstacles(live: Live, name: str, address: str, *, disconnect: bool) -> list[
     return []
 
 
-def engine_down(name: str, reason: str) -> Refused:
+def engine_down(facts: FleetFacts, name: str) -> Refused:
+    engine = facts.hosts[name].engine
+    reason = engine.reason if isinstance(engine, Engine) else engine.why
+    start = dead_engine.remedy(facts, name, then="run this again") or "start it: `systemctl start docker`"
     return Refused(
         f"the engine is down, so it can't leave the overlay: {reason}",
         host=name,
-        hint="start it: `systemctl start docker`; if the host is gone for good, power it off and add --dead",
+        hint=f"{start}; if the host is gone for good, power it off and add --dead",
     )
 
 

@@ -48,6 +48,10 @@ DOCKER_20_10_AGAIN = (
 """The remedy that keeps everything after an upgrade to an engine without a cluster store."""
 OTHER_WAYS_OUT = "if you can't, docs/troubleshooting.md has the other ways out of such an upgrade"
 
+START_AGAIN = "systemctl reset-failed docker docker.socket; systemctl start docker"
+CRASHED = "the engine crashed"
+RAFT_DAMAGED = r"Was the raft log corrupted|wal(?:pb)?: crc mismatch|irreparable WAL error"
+
 OF_STORE = r"(?:/v1/kv[^ ]* |discovery error: |error #\d+: )"
 """What stands before the reason why a call to Consul or etcd failed. An engine also dials registries."""
 
@@ -210,6 +214,21 @@ SIGNATURES = (
         r"error initializing graphdriver: (.{0,100})",
         "the engine can't use its storage: {0}",
         "`docker info` on a host that works says which driver it should be",
+        over=STARTED,
+    ),
+    Signature(
+        RAFT_DAMAGED,
+        "the manager's raft log is damaged",
+        "`fab doctor` has the commands that replace it, if the other managers have a leader",
+        "moby#29180",
+        over=STARTED,
+    ),
+    Signature(
+        rf'^(?!.*(?:{RAFT_DAMAGED}))(?:time="[^"]*" level=panic msg="|panic: (?!\(\*logrus)|fatal error: )'
+        r'([^"]{1,300})',
+        CRASHED + ": {0}",
+        "`journalctl -u docker` on the host has the stack after that line: look for it in Docker's issues, "
+        f"and install a version without it; then `{START_AGAIN}`",
         over=STARTED,
     ),
     Signature(

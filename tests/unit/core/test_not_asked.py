@@ -132,7 +132,7 @@ def test_an_engine_that_hangs_is_left_out_and_stops_a_change():
     assert tuple(its.look(lambda: look(its)).hosts) == ("host1", "host3")
     its = session(goes_on=False)
     hang(its, "host2")
-    with pytest.raises(EngineSilent, match=r"^host2: it hangs\n  -> the engine may be waiting for a store"):
+    with pytest.raises(EngineSilent, match=r"^host2: it hangs\n  -> it may be waiting for the swarm"):
         look(its)
 
 

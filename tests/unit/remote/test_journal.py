@@ -89,6 +89,9 @@ LINES = {
     "error initializing graphdriver: driver not supported": (
         "the engine can't use its storage: driver not supported"
     ),
+    'time="2026-12-25T23:38:40Z" level=panic msg="tocommit(46) is out of range [lastIndex(20)]. Was the raft '
+    'log corrupted, truncated, or lost?" module=raft': "the manager's raft log is damaged (moby#29180)",
+    "fatal error: concurrent map writes": "the engine crashed: concurrent map writes",
     "docker.service: Start request repeated too quickly.": (
         "systemd gave up: the unit was started too often in a short time"
     ),

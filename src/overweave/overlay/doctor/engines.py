@@ -5,7 +5,7 @@ from __future__ import annotations
 from urllib.parse import urlsplit
 
 from overweave.core.findings import error, note, warning
-from overweave.overlay import restarts
+from overweave.overlay import dead_engine, restarts
 from overweave.overlay.cluster_store import agent as store_agent
 from overweave.overlay.preflight.engine import after_an_upgrade
 from overweave.remote.facts.boot_unit import UNIT
@@ -13,7 +13,7 @@ from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.namespaces import belongs
-from overweave.remote.journal import causes
+from overweave.remote.journal import CRASHED, causes
 from overweave.remote.steps import Step
 
 from .fault import Fault
@@ -29,6 +29,11 @@ def running(live: Live, places: Places) -> list[Fault]:
         engine = host_facts.engine
         if not isinstance(engine, Engine):
             faults.append(Fault(error("engines.running", engine.why, fix=DEPLOY, host=host)))
+        elif engine.last_words:
+            explained = [c.text for c in causes(engine.last_words)[:1] if not c.text.startswith(CRASHED)]
+            seen = f"the engine is down: {'; '.join([*explained, engine.reason])}"
+            fix = dead_engine.remedy(live.facts, host)
+            faults.append(Fault(error("engines.running", seen, fix=fix, host=host)))
         elif not engine.running:
             known = () if engine.hangs or host not in live.hosts else causes(live.hosts[host].journal)
             seen = f"the engine is down: {known[0].text if known else engine.reason}"

@@ -70,6 +70,7 @@ class Engine:
       ``in_containerd``.
     - ``firewall`` says what writes its rules, such as ``nftables+firewalld``; "" before Docker 28.
     - ``warnings`` come from the engine.
+    - ``last_words``: its panic or fatal line, if it is down because it has died.
     """
 
     running: bool
@@ -92,6 +93,7 @@ class Engine:
     member: Member = field(default_factory=Member)
     speaks_etcd: bool = True
     hangs: bool = False
+    last_words: str = ""
 
     @property
     def swarm(self) -> bool:
@@ -202,15 +204,16 @@ def with_program(engine: Engine, dockerd: Dockerd) -> Engine:
     )
 
 
+def down(reason: str) -> Engine:
+    return Engine(False, "", False, reason, (), frozenset(), frozenset(), ())
+
+
 def ask_engine(engine: EngineReader) -> Engine:
     """What the engine itself says. `with_program` completes it."""
     try:
         info = engine.info()
     except EngineError as e:
-        nothing: frozenset[str] = frozenset()
-        return Engine(
-            False, "", False, e.message, (), nothing, nothing, (), hangs=isinstance(e, EngineSilent)
-        )
+        return replace(down(e.message), hangs=isinstance(e, EngineSilent))
     containers, images = engine.containers(), parse_images(engine.images())
     return Engine(
         running=True,

@@ -103,14 +103,14 @@ class Live:
         )
 
 
-def look_at_overlay(reader: Reader) -> HostLive:
-    """Needs one round trip, and one call to the engine.
+def look_at_overlay(reader: Reader, *, engine_died: bool = False) -> HostLive:
+    """Needs one round trip, and one call to the engine, unless that has died: the call would hang.
 
     Raises `ConnectionProblem` if the host can't be reached. Raises `OverweaveError` if not even the host's
     own namespace can be read: then it is unknown which rows exist.
     """
     try:
-        of_engine = reader.engine.containers()
+        of_engine = None if engine_died else reader.engine.containers()
     except EngineError:
         of_engine = None
     wanted = namespaces.ask("", namespaces.OVERLAYS, NAMED)

@@ -1,0 +1,27 @@
+# Why the engine's last process ended with an error. Prints nothing if it is up, or was stopped or killed.
+# First line: "loops" if it dies at each start and systemd keeps starting it, else "once". Second line: what it said.
+state=$(systemctl show "$1" -p ActiveState,SubState,NRestarts | tr '\n' ' ') again='' up=''
+case $state in
+*ActiveState=active\ * | *ActiveState=reloading*) up=1 ;;
+*SubState=auto-restart*) again=1 ;;
+*NRestarts=0\ *) ;;
+*ActiveState=activating*) again=1 ;;
+esac
+# After a fatal error Go prints the stacks of all goroutines.
+journalctl -b -u "$1" -o cat --no-pager -n 20000 2> /dev/null | awk -v unit="$1" -v again="$again" -v up="$up" '
+  /^Starting / { fatal = last = ""; next }
+  /Daemon has completed initialization/ { cause = ""; next }
+  /: (Succeeded|Deactivated successfully)[.]$/ { cause = fatal = ""; deaths = 0; next }
+  index($0, unit ": Main process exited") == 1 {
+    cause = fatal != "" ? fatal : /code=exited/ ? last : ""
+    deaths = cause == "" ? 0 : deaths + 1
+    fatal = last = ""
+    next
+  }
+  fatal == "" && /^(panic|fatal error): |^SIG[A-Z]+: |^time="[^"]*" level=(panic|fatal) / { fatal = $0 }
+  !index($0, unit) && !/^(time=|[{]"|See |Run |Usage:|Started |Stopp|Failed to start |[ \t]|$)/ { last = $0 }
+  END {
+    # systemd may not have noticed the end yet.
+    if (up || fatal != "") cause = fatal
+    if (cause != "") print (again && deaths > 1 ? "loops" : "once") "\n" substr(cause, 1, 2000)
+  }'

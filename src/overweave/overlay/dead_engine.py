@@ -1,0 +1,64 @@
+"""What helps an engine that has died. All tasks give the same remedy."""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+from overweave.core.findings import Finding, error, warning
+from overweave.remote.facts.docker_unit import Unit
+from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.journal import RAFT_DAMAGED, START_AGAIN, causes
+
+from .preflight.engine import after_an_upgrade
+
+
+def last_words(host: HostFacts) -> str:
+    return host.engine.last_words if isinstance(host.engine, Engine) else ""
+
+
+def remedy(facts: FleetFacts, name: str, *, then: str = "`fab repair`") -> str:
+    """The remedy for a host whose engine has died, else "". ``then`` follows once the engine is up."""
+    host = facts.hosts[name]
+    if not (line := last_words(host)):
+        return ""
+    if re.search(RAFT_DAMAGED, line):
+        return _for_raft_log(facts, host, then)
+    if upgraded := after_an_upgrade(facts, host):
+        return upgraded
+    known = causes(line)
+    first = known[0].remedy if known else "correct what that line names"
+    return first if "systemctl start docker" in first else f"{first}; then `{START_AGAIN}`"
+
+
+def _for_raft_log(facts: FleetFacts, host: HostFacts, then: str) -> str:
+    if facts.swarm is None or not facts.swarm.leader:
+        return (
+            "keep its raft log, because no other manager of this run has a leader. Name or "
+            "start the other managers, and run this again; if most of them are lost for good, "
+            "`fab runbook.recover-lost-swarm --from HOST` goes on with one whose engine runs"
+        )
+    folder = shlex.quote(f"{_data_root(host)}/swarm")
+    return (
+        "the other managers have a leader, so it can get their raft log. On the host: `systemctl stop "
+        f"docker.socket docker; mv {folder} {folder}.broken-$(date +%s); {START_AGAIN}`; then {then}"
+    )
+
+
+def _data_root(host: HostFacts) -> str:
+    flag = re.search(r"--data-root[= ](/\S+)", host.unit.exec_start) if isinstance(host.unit, Unit) else None
+    return flag[1] if flag else str(host.daemon_json.settings.get("data-root") or "/var/lib/docker")
+
+
+def findings(facts: FleetFacts) -> list[Finding]:
+    """A deployment starts engines that are down, with its own flags, and the cause may be gone by now. So
+    this is an error only where a start is known not to help."""
+    return [
+        (error if re.search(RAFT_DAMAGED, line) else warning)(
+            "engine.died", f"the engine died with `{line}`", fix=remedy(facts, name), host=name
+        )
+        for name in facts.fleet.names
+        if (line := last_words(facts.hosts[name]))
+    ]
