@@ -54,7 +54,7 @@ def leave(live: Live, name: str, *, disconnect: bool) -> Plan:
     )
     host = live.facts.hosts[name]
     if not isinstance(host.engine, Engine) or not host.engine.running:
-        raise engine_down(name, host.engine.reason if isinstance(host.engine, Engine) else host.engine.why)
+        raise engine_down(live.facts, name)
     leaving = LeavingNode(live, name, host, host.engine)
     _refuse_to_leave(leaving, disconnect=disconnect)
     return make_plan_of(phases, leaving)

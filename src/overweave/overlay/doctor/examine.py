@@ -12,6 +12,7 @@ from overweave.core.parallel import each
 from overweave.core.protocols import Clock
 from overweave.core.waiting import wait_until
 from overweave.overlay.addresses import addresses
+from overweave.overlay.dead_engine import last_words
 from overweave.overlay.layers import NO_RELAYS, Relays
 from overweave.overlay.look import look
 from overweave.overlay.look_closer import look_at_machines
@@ -91,7 +92,11 @@ def look_at_all(session: Session, *, quiet: bool = False) -> Live:
         whose = "swarm" if session.fleet.in_swarm else "store"
         session.progress("", f"looking at the containers, the rows and the {whose}'s records")
     hosts = each(
-        session.fleet.names, lambda name: live.look_at_overlay(session.hosts[name]), cancel=session.cancel
+        session.fleet.names,
+        lambda name: live.look_at_overlay(
+            session.hosts[name], engine_died=bool(last_words(facts.hosts[name]))
+        ),
+        cancel=session.cancel,
     ).all()
     advertise, _ = addresses(facts)
     chosen = {name: own_address.address for name, own_address in advertise.items()}

@@ -8,6 +8,7 @@ from overweave.core.errors import Refused
 from overweave.core.findings import error, note, warning
 from overweave.core.printable import one_line
 from overweave.overlay.anchor import existing_anchors
+from overweave.overlay.dead_engine import last_words
 from overweave.overlay.outage import describe_unlisted
 from overweave.overlay.preflight.swarm_nodes import CLOSED, has_ingress
 from overweave.overlay.preflight.swarm_nodes import closed as nodes_closed
@@ -91,6 +92,7 @@ def managers(live: Live, places: Places) -> list[Fault]:
     faults = []
     voting = [node for node in swarm.nodes.values() if node.manager]
     explained = {live.facts.node_id(host) for host in waiting}
+    explained |= {live.facts.node_id(name) for name, host in live.facts.hosts.items() if last_words(host)}
     explained |= {record.id for stray in strays(live.facts) for record in stray.records}
     for node in voting:
         if node.manager != REACHABLE and node.id not in explained:

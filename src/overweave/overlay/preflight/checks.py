@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from overweave.core.findings import Finding
+from overweave.overlay import dead_engine
 from overweave.overlay.layers import rank
 from overweave.remote.facts.fleet import FleetFacts
 
@@ -41,6 +42,7 @@ Check = Callable[[FleetFacts], list[Finding]]
 
 CHECKS: tuple[Check, ...] = (
     migration.under_way,
+    dead_engine.findings,
     addresses.advertised,
     tunnel.tools,
     tunnel.clones,

@@ -14,6 +14,7 @@ from overweave.core.printable import one_line
 from overweave.overlay import anchor
 from overweave.overlay.addresses import addresses, vxlan_port
 from overweave.overlay.cluster_store.host import running, uses_store
+from overweave.overlay.dead_engine import last_words
 from overweave.overlay.network import container_mtu, underlay_mtu
 from overweave.overlay.preflight import swarm_nodes
 from overweave.overlay.session import Session
@@ -85,7 +86,8 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
     down = [name for name in missing if not running(facts.hosts[name])]
     if down:
         raise Refused(
-            f"the engine is down on {', '.join(down)}",
+            f"the engine is down on {', '.join(down)}"
+            + "".join(f"\n  {n} died with `{line}`" for n in down if (line := last_words(facts.hosts[n]))),
             hint="`fab doctor` says why; to prove the other hosts, name them with -H",
         )
     network_fact = networks[fleet.store_host.name]

@@ -42,6 +42,7 @@ from .credentials import HostCredentials
 from .declared_networks import HostNotes
 from .docker_unit import Unit
 from .engine import DaemonJson, Engine
+from .engine_death import await_engine
 from .identity import Identity
 from .interfaces import Interfaces
 from .known import Known
@@ -176,11 +177,11 @@ def _look(reader: Reader) -> tuple[Answers, Engine | Absent]:
     unit, dockerd = answers[docker_unit.QUESTION], answers[engine.DOCKERD]
     if isinstance(dockerd, Absent):
         return answers, dockerd
-    found = of_engine()
+    found = await_engine(of_engine, reader, active=not isinstance(unit, Unit) or unit.active)
     if isinstance(unit, Unit):
         if found.running and not unit.active:
             answers = _ask(reader)
-        elif unit.active and not (found.running or found.hangs):
+        elif unit.active and not (found.running or found.hangs or found.last_words):
             return answers, engine.look_at_engine(reader.engine, dockerd)
     return answers, engine.with_program(found, dockerd)
 
