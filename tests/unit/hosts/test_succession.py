@@ -5,9 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from tests.unit.hosts.test_leave_swarm import roles
 from tests.unit.overlay.test_status import in_a_swarm
 
+from overweave.hosts.leave_swarm import remove_dead
 from overweave.hosts.succession import Succession, succession
+from overweave.remote.facts.live import Live
 
 
 def after_host1(site, wanted=None, zones=()):
@@ -42,3 +45,13 @@ def test_without_a_worker_the_cost_is_said():
     assert after_host1(in_a_swarm(5, managers=5)).cost.endswith(
         "with 4 managers, the swarm has no leader as soon as 2 fail"
     )
+
+
+def test_a_dead_manager_loses_its_vote_before_a_worker_gets_one():
+    site = in_a_swarm(4, managers=3)
+    site.boxes["host3"].running = False
+    live = Live(site.facts(), {}, None, {})
+    assert roles(remove_dead(live, "host3", "")[0]) == [("host1", "host3", False)], "a new host3 replaces it"
+    rest = replace(live.fleet, hosts=tuple(host for host in live.fleet.hosts if host.name != "host3"))
+    plan, _ = remove_dead(live.with_fleet(rest), "host3", "")
+    assert roles(plan) == [("host1", "host3", False), ("host1", "host4", True)]
