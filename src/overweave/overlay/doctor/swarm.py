@@ -10,7 +10,7 @@ from overweave.core.printable import one_line
 from overweave.overlay.anchor import existing_anchors
 from overweave.overlay.dead_engine import last_words
 from overweave.overlay.outage import describe_unlisted
-from overweave.overlay.preflight.swarm_nodes import CLOSED, has_ingress
+from overweave.overlay.preflight.swarm_nodes import CLOSED
 from overweave.overlay.preflight.swarm_nodes import closed as nodes_closed
 from overweave.overlay.restarts import restart
 from overweave.overlay.swarm_mode import managers as lock
@@ -183,16 +183,6 @@ def closed(live: Live, places: Places) -> list[Fault]:
         )
         for host, (seen, fix) in nodes_closed(live.facts, live.fleet.names).items()
     ]
-
-
-def ingress(live: Live, places: Places) -> list[Fault]:
-    """The network of published ports."""
-    if has_ingress(live.facts):
-        return []
-    seen = "the swarm has no ingress network"
-    matters = "no service can publish a port, except with `--publish mode=host` (moby/moby#33420)"
-    fix = "`docker network create --driver overlay --ingress ingress` on a manager"
-    return [Fault(error("swarm.ingress", seen, matters=matters, fix=fix), moment=SECONDS)]
 
 
 def certificates(live: Live, places: Places) -> list[Fault]:

@@ -148,8 +148,10 @@ def _other_ingress(facts: FleetFacts, name: str) -> str:
     pool = free_swarm_pool(facts) or FIRST_OF_POOL
     subnet = next(pool.subnets(new_prefix=max(pool.prefixlen, 24)))
     return (
-        f"remove the services that publish ports, then on a manager `docker network rm {name}`, and a moment "
-        f"later `docker network create -d overlay --ingress --subnet {subnet} {name}`"
+        "remove the services that publish ports, and wait until `docker ps -a` shows their containers on no "
+        f"node: a node with one keeps the old network. Then on a manager `docker network rm {name}`, and "
+        "once `docker network ls` no longer lists it, "
+        f"`docker network create -d overlay --ingress --subnet {subnet} {name}`"
     )
 
 

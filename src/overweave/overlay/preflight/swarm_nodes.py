@@ -83,13 +83,6 @@ def refused(facts: FleetFacts, names: Collection[str]) -> list[Refused]:
     ]
 
 
-def has_ingress(facts: FleetFacts) -> bool:
-    """Whether the swarm has a network for published ports. Every manager shows it."""
-    engines = [host.engine for host in facts.hosts.values()]
-    asked = [e for e in engines if isinstance(e, Engine) and e.member.active and e.member.manager]
-    return not asked or any(n.is_ingress for e in asked for n in e.networks)
-
-
 def known_by(facts: FleetFacts) -> list[Finding]:
     """Hosts that their swarm knows by an address that leads nowhere: loopback, one that they used to have,
     that of the host of which they are a clone, or one of the wrong family."""

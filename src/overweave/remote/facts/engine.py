@@ -124,7 +124,9 @@ class Pool:
 @dataclass(frozen=True)
 class NetworkFact:
     """A network as one engine shows it. ``options`` are those of the driver. ``internal``: it has no way out.
-    Only swarm networks can be ``attachable``, so that plain containers may join them, or ``ingress``."""
+    Only swarm networks can be ``attachable``, so that plain containers may join them, or ``ingress``.
+    ``instance``, of an ingress network: this is what the engine has itself, and not the swarm's record, which
+    a manager lists instead if there is one."""
 
     id: str
     name: str
@@ -137,6 +139,7 @@ class NetworkFact:
     ingress: bool = False
     pools: tuple[Pool, ...] = ()
     labels: dict[str, str] = field(default_factory=dict)
+    instance: bool = False
 
     @property
     def is_ingress(self) -> bool:
@@ -276,6 +279,8 @@ def parse_network(raw: Json) -> NetworkFact:
         internal=raw.get("Internal") is True,
         attachable=raw.get("Attachable") is True,
         ingress=raw.get("Ingress") is True,
+        # An engine's instance gets no labels, and shows {}. The swarm's record without labels shows null.
+        instance=raw.get("Ingress") is True and raw.get("Labels") == {},
         pools=tuple(
             Pool(
                 text(c["Subnet"]),

@@ -6,16 +6,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from overweave.core.errors import EngineError, Refused
-from overweave.overlay.look import look
-from overweave.overlay.preflight import swarm_nodes
+from overweave.core.errors import Refused
 from overweave.overlay.proof import place
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.session import Session
+from overweave.overlay.swarm_mode import ingress
 from overweave.remote.facts.engine import Engine
 
 from . import causes, large
 from . import probe as services
+from .former_ingress import look_without_former_ingress
 from .matrix import MESH_PORT, NEEDS_IPVS, ServiceProof
 from .published import Published
 from .site import Site, site_of
@@ -29,7 +29,7 @@ def prove(session: Session) -> ServiceProof:
     container of Overweave on it.
     """
     place.refuse_one(session)
-    facts = look(session)
+    facts = look_without_former_ingress(session)
     fleet = session.fleet
     started = session.clock.monotonic()
     site = site_of(facts)
@@ -48,13 +48,7 @@ def prove(session: Session) -> ServiceProof:
             hint="run `fab deploy-overlay`, which creates the network and a container on every host",
         )
     (network,) = networks
-    try:
-        proof = _call(session, site, nodes, network, mesh=swarm_nodes.has_ingress(facts))
-    except EngineError as e:
-        # An engine may still list an ingress network that its swarm has removed.
-        if "no ingress network is present" not in e.message:
-            raise
-        proof = _call(session, site, nodes, network, mesh=False)
+    proof = _call(session, site, nodes, network, mesh=bool(ingress.current(facts)))
     return replace(proof, seconds=session.clock.monotonic() - started)
 
 
