@@ -49,6 +49,15 @@ def owners(facts: FleetFacts) -> dict[str, str]:
     return {address: name for by_name in known for name, address in by_name.items()}
 
 
+def in_vpn(facts: FleetFacts) -> dict[str, str]:
+    """The hosts that advertise the interface of a tunnel of their own, with its name. Needs ``machines``."""
+    return {
+        name: own.interface
+        for name, own in addresses(facts)[0].items()
+        if name in facts.machines and own.interface in facts.machines[name].routing.tunnels - {INTERFACE}
+    }
+
+
 def _known_by(facts: FleetFacts, own: Mapping[str, Advertise], *, control: bool) -> dict[str, str]:
     return {name: advertise.address for name, advertise in own.items()} | routers(facts, control=control)
 
@@ -81,7 +90,8 @@ def _to_bridges(host: HostFacts) -> Iterator[Flow]:
 def _containers(host: HostFacts, bridge: IPv4Interface) -> tuple[str, ...]:
     """The address of a bridge's first container, and one in each narrower route."""
     subnet = bridge.network
-    parts = (r.destination for r in host.interfaces.routes if r.destination.subnet_of(subnet))
+    routes = (*host.interfaces.routes, *host.policy_routes)
+    parts = (r.destination for r in routes if r.destination.subnet_of(subnet))
     unusable = (subnet.network_address, bridge.ip, subnet.broadcast_address)
     firsts = (next((a for a in part if a not in unusable), None) for part in (subnet, *parts))
     return tuple(dict.fromkeys(str(address) for address in firsts if address))

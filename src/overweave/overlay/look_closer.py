@@ -11,6 +11,7 @@ from overweave.core.parallel import each, meanwhile
 from overweave.overlay.cluster_store.lost_records import unrecorded_on
 from overweave.overlay.preflight.needed_ports import listens
 from overweave.overlay.preflight.path_quality import wanted_mtu
+from overweave.overlay.preflight.paths import nothing_arrives
 from overweave.remote.facts import machine
 from overweave.remote.facts.between import measure as pairs
 from overweave.remote.facts.between.paths import PairFacts
@@ -21,13 +22,16 @@ from overweave.remote.facts.store.external import External
 from overweave.remote.facts.store.remembered import Remembered
 
 from .addresses import Advertise, addresses, vxlan_port
-from .flows import flows
+from .flows import flows, in_vpn
 from .session import Session
 from .swarm_mode.endpoints import control_addresses, routers
 from .tunnel.connections import connected, is_stale
 from .tunnel.move import unrouted
 from .tunnel.mtu import with_bottleneck
 from .tunnel.survey import look_before_tunnel
+
+HANDSHAKE_SECONDS = 5
+"""WireGuard repeats a handshake after this time."""
 
 
 def look_closer(session: Session, facts: FleetFacts) -> FleetFacts:
@@ -40,8 +44,20 @@ def look_closer(session: Session, facts: FleetFacts) -> FleetFacts:
         facts = replace(facts, external=_external(session, besides=facts.closed))
     if session.fleet.agents and not session.fleet.store.in_engine:
         facts = replace(facts, programs=_programs(session))
-    facts = _with_paths(session, facts)
-    return replace(facts, machines=machines(), remembered=remember(session, facts))
+    facts = replace(_with_paths(session, facts), machines=machines())
+    if _vpn_is_silent(facts):
+        session.progress("", "nothing arrives through the VPN: measuring again, after its next handshake")
+        session.clock.pause(HANDSHAKE_SECONDS)
+        facts = _with_paths(session, facts)
+    return replace(facts, remembered=remember(session, facts))
+
+
+def _vpn_is_silent(facts: FleetFacts) -> bool:
+    """An idle VPN has no sessions. The measurement makes both hosts start one at the same moment, and two
+    handshakes that cross may cancel each other."""
+    hosts = in_vpn(facts)
+    paths = facts.pairs.paths if facts.pairs and hosts else {}
+    return any(nothing_arrives(path) for (host, _), path in paths.items() if host in hosts)
 
 
 def _with_paths(session: Session, facts: FleetFacts) -> FleetFacts:

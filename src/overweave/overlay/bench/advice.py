@@ -31,7 +31,8 @@ def advice(
         for reason in left_alone(link):
             hosts.setdefault(reason, []).append(host)
     is_busy = any(limit.kind == "cpu" for limit in result.limits)
-    if is_busy and all(device.mtu <= 1500 for device in result.devices.values()):
+    # An interface with less than Ethernet's MTU is mostly a VPN's, which must not get more.
+    if is_busy and all(d.mtu <= 1500 if d.tunnel else d.mtu == 1500 for d in result.devices.values()):
         larger = (
             f"fewer, larger packets: if the switches carry an MTU of {JUMBO}, give it to the interfaces, and "
             f"run `fab deploy-overlay --mtu {JUMBO} --replace-network`"

@@ -127,9 +127,13 @@ def _overlaps(fleet: Fleet, host: HostFacts) -> list[Finding]:
     # A wide route through a router may lead anywhere: to a company's whole 10.0.0.0/8, or into a VPN that
     # takes all traffic in two halves.
     findings = []
-    for route in host.interfaces.routes:
+    routed = {route.destination for route in host.interfaces.routes}
+    by_policy = (route for route in host.policy_routes if route.destination not in routed)
+    for route in (*host.interfaces.routes, *by_policy):
         if route.destination.prefixlen > 1 and route.destination.overlaps(wanted):
-            beyond = route.gateway and route.destination.prefixlen < wanted.prefixlen
+            wide = route.gateway and route.destination.prefixlen < wanted.prefixlen
+            # A rule may keep the containers' packets from another table anyway.
+            beyond = wide or route.destination not in routed
             findings.append(
                 (warning if beyond else error)(
                     "addresses.routes",
@@ -138,7 +142,6 @@ def _overlaps(fleet: Fleet, host: HostFacts) -> list[Finding]:
                     host=host.name,
                 )
             )
-    routed = {route.destination for route in host.interfaces.routes}
     networks = host.engine.networks if isinstance(host.engine, Engine) else ()
     for network in networks:
         for text in network.subnets:

@@ -7,6 +7,7 @@ from functools import cache
 
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.model import Fleet
+from overweave.overlay.flows import in_vpn
 from overweave.remote.facts.between.paths import PairFacts, Path
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.docker_unit import Unit
@@ -94,7 +95,7 @@ def paths(facts: FleetFacts) -> list[Finding]:
         for d in nothing
         if all((*d, port) in dropped_by_rules() for port in vital & {frames, *pairs.paths[d].ports})
     }
-    findings = [_no_path(pairs, group, frames) for group in groups(nothing - without, pairs.paths)]
+    findings = [_no_path(facts, pairs, group, frames) for group in groups(nothing - without, pairs.paths)]
     rest = {d: path for d, path in pairs.paths.items() if d not in nothing}
     # Without a way back, no connection works and no program's answer arrives.
     there_and_back = {d: path for d, path in rest.items() if d[::-1] not in nothing}
@@ -154,14 +155,17 @@ def nothing_arrives(path: Path) -> bool:
     return len(travels) + len(path.ports) > 1 and not any(travels) and "ok" not in path.ports.values()
 
 
-def _no_path(pairs: PairFacts, group: Group, frames: Port) -> Finding:
+def _no_path(facts: FleetFacts, pairs: PairFacts, group: Group, frames: Port) -> Finding:
     targets = some_names([pairs.ends[to].address for to in dict.fromkeys(to for _, to in group.directions)])
+    vpn = in_vpn(facts).get(group.directions[0][0])
+    other_address = "set `advertise:` in the inventory to an address that they reach"
+    reach = f"see that the VPN of {vpn} is up on both hosts" if vpn else other_address
     return error(
         "pairs.path",
         _where(group, "nothing arrives, no VXLAN, no gossip, no echo"),
         matters="all other hosts have to reach the address that a host advertises (moby#17248, moby#27647)",
-        fix=f"do the other hosts reach {targets}? If not, set `advertise:` in the inventory to an address "
-        f"that they reach. If so, let firewalls pass {frames}, TCP and UDP 7946",
+        fix=f"do the other hosts reach {targets}? If not, {reach}. If so, let firewalls pass {frames}, "
+        "TCP and UDP 7946",
         host=group.host,
         peer=group.peer,
     ).about(group.peers)

@@ -31,6 +31,7 @@ from . import (
     interfaces,
     known,
     peers,
+    routing,
     tunnel,
 )
 from . import before as record
@@ -44,7 +45,7 @@ from .docker_unit import Unit
 from .engine import DaemonJson, Engine
 from .engine_death import await_engine
 from .identity import Identity
-from .interfaces import Interfaces
+from .interfaces import Interfaces, Route
 from .known import Known
 from .parsing import NONSENSE, ip, ipv4
 from .peers import Peers
@@ -85,6 +86,7 @@ class HostFacts:
     - ``moving``: the host is moving from a cluster store to a swarm.
     - ``rejoining``: it has begun to leave its swarm and to join it with another address.
     - ``node_certificate`` is the engine's certificate in its swarm, None without one.
+    - ``policy_routes`` lead to subnets, and are in other tables than the main one, as those of VPNs.
     """
 
     name: str
@@ -108,6 +110,7 @@ class HostFacts:
     peers: Peers = field(default_factory=Peers)
     tunnel: TunnelFacts = field(default_factory=TunnelFacts)
     rejoining: bool = False
+    policy_routes: tuple[Route, ...] = ()
 
     @cached_property
     def known(self) -> tuple[Known, ...]:
@@ -150,6 +153,7 @@ def _ask(reader: Reader) -> Answers:
         docker_unit.QUESTION,
         identity.QUESTION,
         interfaces.QUESTION,
+        routing.POLICY_ROUTES,
         engine.DOCKERD,
         engine.DAEMON_JSON,
         record.QUESTION,
@@ -212,6 +216,7 @@ def look_at_host(reader: Reader, known: Engine | None = None) -> HostFacts:
             rejoining=answers[record.REJOINING],
             node_certificate=answers[certificate.QUESTION],
             peers=answers[peers.QUESTION],
+            policy_routes=answers[routing.POLICY_ROUTES],
             tunnel=answers[tunnel.QUESTION],
         )
     except OverweaveError as e:

@@ -1,11 +1,11 @@
-"""The addresses of a host, and its IPv4 routes."""
+"""The addresses of a host, and the IPv4 routes of its main table. `routing` says where packets really go."""
 
 from __future__ import annotations
 
 import json
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 from typing import Any
 
@@ -46,13 +46,12 @@ class Interface:
 @dataclass(frozen=True)
 class Route:
     """``gateway``: packets go through a router, so the destination is not on this link. ``router`` is the
-    router's address, if the host says it. ``source`` is the address to send from, "" for any."""
+    router's address, if the host says it."""
 
     destination: IPv4Network
     interface: str
     gateway: bool = False
     router: IPv4Address | None = None
-    source: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True)
@@ -66,11 +65,6 @@ class Interfaces:
     def holding(self, address: str) -> Interface | None:
         """The interface that has an address, or None if the host does not own it."""
         return next((i for i in self.all if any(str(a.ip) == address for a in i.of_family(address))), None)
-
-    def way(self, address: IPv4Address) -> Route | None:
-        """The narrowest route to an address, or None without one."""
-        fitting = (route for route in self.routes if address in route.destination)
-        return max(fitting, key=lambda route: route.destination.prefixlen, default=None)
 
 
 def parse_interfaces(results: Sequence[Result]) -> Interfaces:
@@ -119,5 +113,4 @@ def _route(raw: Mapping[str, Any]) -> Route:
         text(way.get("dev", "")),
         bool(router or way.get("via")),
         IPv4Address(router) if router else None,
-        ipv4(text(raw.get("prefsrc") or "")),
     )

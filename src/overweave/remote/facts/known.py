@@ -99,7 +99,7 @@ def _networks(host: HostFacts, outside: _Outside) -> Iterator[Known]:
             for address in interface.addresses:
                 network, common = address.network, str(address.ip) in main
                 yield Known(network, f"{interface.name} of {host.name} is in {network}", common)
-    for route in host.interfaces.routes:
+    for route in (*host.interfaces.routes, *host.policy_routes):
         if route.interface in outside.bridges or not route.destination.prefixlen:
             continue
         to = route.destination

@@ -9,15 +9,19 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from itertools import repeat
+from ipaddress import IPv4Address, IPv4Network
+from itertools import pairwise, repeat
+from typing import Any
 
 from overweave.core.command import Result, query_script
 from overweave.core.printable import one_line
 from overweave.core.protocols import Reader
 
-from .parsing import NONSENSE, objects, text
+from .interfaces import Route
+from .parsing import NONSENSE, ipv4, objects, text
 from .question import Answers, Question, ask_all
 
 MAIN = "main"
@@ -49,6 +53,8 @@ cd /sys/class/net || exit 0
 grep -LxE '1|32|772' -- */type
 ls -d -- */tun_flags
 """
+# Not JSON, so that grep can leave out routes to single addresses: a VPN has one for each peer.
+_POLICY_ROUTES = "ip -4 -oneline route show table all | grep -E '^[0-9.]+/.* table ' | head -n 1000"
 _SNAT = "{ iptables-save; ip6tables-save; nft list ruleset; } 2> /dev/null | grep -iw snat | head -n 1000"
 
 
@@ -117,11 +123,10 @@ class Detour:
 
 @dataclass(frozen=True)
 class Routing:
-    """What is unexpected in a host's routing. Without ``detours``, the other fields are empty, too.
+    """What is unexpected in a host's routing. ``tunnels`` are the interfaces of VPNs and other tunnels.
 
-    - ``priorities`` has the priority of the first rule that leads to a table, by family and table.
-    - ``tunnels`` are the interfaces of VPNs and other tunnels.
-    - ``snat`` has the addresses that the host's SNAT rules name.
+    Only with ``detours``: ``priorities`` has the priority of the first rule that leads to a table, by family
+    and table, and ``snat`` the addresses that the host's SNAT rules name.
     """
 
     detours: tuple[Detour, ...] = ()
@@ -177,7 +182,7 @@ class RouteLookups:
 
     def __init__(self, flows: Sequence[Flow]) -> None:
         self._asked = [(flow, lookups(flow, flow.addresses)) for flow in flows if flow.addresses]
-        self.questions = [question for _, question in self._asked]
+        self.questions: list[Question[Any]] = [TUNNELS, *(question for _, question in self._asked)]
 
     def routing(self, reader: Reader, answers: Answers) -> Routing:
         """Needs one more round trip if an answer is unexpected. Raises `ConnectionProblem`."""
@@ -194,14 +199,14 @@ class RouteLookups:
                 direct = lookups(flow, list(taken), f"fibmatch oif {flow.interface}")
                 suspects.append((flow, taken, matched, direct))
         if not suspects:
-            return Routing()
-        more = ask_all(reader, RULES, TUNNELS, SNAT, *(q for _, _, *questions in suspects for q in questions))
+            return Routing(tunnels=answers[TUNNELS])
+        more = ask_all(reader, RULES, SNAT, *(q for _, _, *questions in suspects for q in questions))
         detours = (
             detour
             for flow, taken, matched, direct in suspects
             for detour in _detours(flow, taken, _by_address(more[matched]), _by_address(more[direct]))
         )
-        return Routing(tuple(detours), more[RULES], more[TUNNELS], more[SNAT])
+        return Routing(tuple(detours), more[RULES], answers[TUNNELS], more[SNAT])
 
 
 def _is_expected(flow: Flow, lookup: Lookup) -> bool:
@@ -238,6 +243,20 @@ def _parse_rules(results: Sequence[Result]) -> dict[tuple[str, str], int]:
     return priorities
 
 
+def parse_policy_routes(results: Sequence[Result]) -> tuple[Route, ...]:
+    """The routes to subnets in all other tables than the main one."""
+    routes = []
+    for line in results[0].stdout.splitlines():
+        # If there are several next hops, the first one stands for all.
+        words = line.split()
+        after = dict(reversed(list(pairwise(words))))
+        router = IPv4Address(after["via"]) if ipv4(after.get("via", "")) else None
+        with suppress(*NONSENSE):
+            routes.append(Route(IPv4Network(words[0]), text(after["dev"]), "via" in after, router))
+    return tuple(routes)
+
+
+POLICY_ROUTES = Question((query_script(_POLICY_ROUTES),), parse_policy_routes)
 RULES = Question(tuple(query_script('ip "$1" -json rule show', f) for f in ("-4", "-6")), _parse_rules)
 TUNNELS = Question(
     (query_script(_TUNNELS),),
