@@ -43,6 +43,7 @@ def shown(text):
 
 def known(said):
     """Whether a text of the code begins it: some are put together of several."""
+    said = said.removeprefix("nft ")
     return any(part in said and re.match(pattern, said) for part, pattern in texts())
 
 

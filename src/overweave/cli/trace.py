@@ -50,15 +50,20 @@ def trace(
     # Here, and not above: every other command would wait for these imports at its start.
     from overweave.cli.report import trace_data, trace_svg, trace_text
     from overweave.networks.trace import run as trace_run
+    from overweave.networks.trace.lower_layers import with_cause
+    from overweave.networks.trace.model import Trace
     from overweave.networks.trace.port import parse_port
 
     wanted = parse_port(port) if port else None
     files = output_files.wanted(json=json, svg=svg)
     progress = run.Progress()
     with run.session(c, **hosts, progress=progress, goes_on=True) as session:
-        result = session.look(
-            lambda: trace_run.trace(session, source, target, network=network, watch=capture, port=wanted)
-        )
+
+        def follow() -> Trace:
+            found = trace_run.trace(session, source, target, network=network, watch=capture, port=wanted)
+            return with_cause(session, found)
+
+        result = session.look(follow)
         if svg:
             output_files.write("svg", svg, trace_svg.trace(result))
         run.show(

@@ -31,6 +31,8 @@ class Outage(Flag):
     """Its engine takes no part in the swarm."""
     DATA = auto()
     """Packets of its containers don't pass."""
+    RELAY = auto()
+    """The others hold only between hosts whose packets it forwards."""
     SIZE = auto()
     """Large packets don't pass."""
 

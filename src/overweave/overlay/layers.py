@@ -43,10 +43,10 @@ OVERLAY = Outage.CONTROL | Outage.DATA
 BREAKS = {
     "host.silent": Outage.HOST,
     "engines.running": OVERLAY,
-    "addresses.source": Outage.DATA,
+    **dict.fromkeys(("addresses.source", "engine.ipv6", "swarm.family"), Outage.DATA),
     "route.peer": Outage.PATH | OVERLAY,
     "firewall.tunnel": Outage.PATH | OVERLAY,
-    "firewall.relay": Outage.PATH | OVERLAY,
+    **dict.fromkeys(("firewall.relay", "tunnel.relay"), Outage.RELAY | Outage.PATH | OVERLAY),
     "tunnel.down": Outage.PATH | OVERLAY,
     "tunnel.handshake": Outage.PATH | OVERLAY,
     "tunnel.peer": Outage.PATH | OVERLAY,
@@ -106,6 +106,8 @@ def cause_of(
         own, *others = hosts_of(cause)
         if own in between and Outage.PATH in breaks(cause):
             return cause
+        if Outage.RELAY in breaks(cause):
+            continue
         if own in hosts and (not others or len(hosts) == 1 or {*hosts, *between}.intersection(others)):
             return cause
     return None

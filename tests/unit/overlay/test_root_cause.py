@@ -149,3 +149,8 @@ def test_a_proof_names_the_rule_for_the_pairs_that_it_cuts():
     assert (first.check, first.where, first.seen) == ("firewall.input", "c", VXLAN.seen)
     assert (first.pairs, first.effects) == ((("a", "c"),), ("to c: VXLAN is lost",))
     assert rest == [size, replace(symptom, pairs=(("b", "c"),))]
+
+
+def test_a_relay_that_does_not_forward_explains_only_the_hosts_behind_it():
+    relay, behind, own = error("tunnel.relay", "no forwarding", host="c"), unseen("a", "b"), unseen("a", "c")
+    assert tree([behind, own, relay], {frozenset("ab"): "c"}) == [(relay, {behind}), (own, set())]

@@ -10,7 +10,7 @@ from overweave.networks.trace.echo import Echo
 from overweave.networks.trace.model import Calls, Hop, Trace, Way
 from overweave.networks.trace.port import PortCheck
 
-from .data import VERSION
+from .data import VERSION, finding
 from .trace_port import port_words
 from .trace_text import verdict
 
@@ -31,6 +31,7 @@ def trace(result: Trace) -> dict[str, Any]:
         "stopped": asdict(result.stopped) if result.stopped else None,
         "there": _way(result.there) if result.there else None,
         "back": _way(result.back) if result.back else None,
+        "cause": finding(result.cause) if result.cause else None,
         "broken": _hop(result.broken) if result.broken else None,
         "calls": _calls(result.calls) if result.calls else None,
         "alias": _alias(result.alias) if result.alias else None,

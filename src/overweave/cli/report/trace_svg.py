@@ -248,7 +248,10 @@ def _foot(result: Trace, width: float) -> Iterator[tuple[str, str]]:
         yield from (("soft" if alias.ok else "bad", line) for line in lines)
     if port := result.port:
         yield from (("good" if port.ok else "bad", line) for line in wrap(port_words(port), letters))
-    if broken := result.broken:
+    if cause := result.cause:
+        yield from (("bad", line) for line in wrap(f"{cause.where}: {cause.seen}", letters))
+        yield from (("soft", line) for line in wrap(f"fix: {cause.fix}", letters))
+    elif broken := result.broken:
         for problem in broken.problems:
             yield from (("bad", line) for line in wrap(f"{broken.where}: {problem.seen}", letters))
             yield from (("soft", line) for line in wrap(f"fix: {problem.fix}", letters))

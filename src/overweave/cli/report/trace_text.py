@@ -94,7 +94,13 @@ def _trace_lines(result: Trace, signs: Signs, width: int) -> Iterator[Text]:
 
 
 def _broken(result: Trace) -> Iterator[Text]:
-    """The first broken hop with all its problems, then one line for each of the others."""
+    """The cause, or else the first broken hop with all its problems; then one line for each other one."""
+    if cause := result.cause:
+        yield _labelled("cause", f"{cause.where}: {cause.seen}", "bold red")
+        yield _labelled("fix", cause.fix)
+        problems = (f"{h.where}: {p.seen}" for way in result.ways for h in way.hops for p in h.problems)
+        yield from (_labelled("also", line) for line in dict.fromkeys(problems))
+        return
     first = result.broken
     if first is None:
         return
@@ -137,6 +143,8 @@ def verdict(result: Trace) -> str:
         outcome = f"{dead[0].source} does not reach {dead[0].target}"
     else:
         outcome = "the packet does not arrive"
+    if result.cause is not None:
+        return f"{outcome}: the cause is on {result.cause.where}"
     if result.broken is not None:
         return f"{outcome}: it breaks at the hop that is marked"
     more = "" if result.captured else "; --capture shows where it is lost"

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
+from overweave.core.findings import Finding
 from overweave.overlay.proof.matrix import Verdict
 
 from .by_alias import Alias
@@ -151,7 +152,8 @@ class Calls:
 class Trace:
     """The ways ``there`` and ``back``. If there is none, they are None, and ``stopped`` says why. ``notes``
     are no faults. ``captured``: the packets on the way there were watched. ``calls``: only to a service.
-    ``alias``: if the target was named by one. ``port``: if one was given."""
+    ``alias``: if the target was named by one. ``port``: if one was given. ``cause``: the fault of a lower
+    layer that cuts the two hosts apart."""
 
     source: str
     target: str
@@ -165,6 +167,7 @@ class Trace:
     calls: Calls | None = None
     alias: Alias | None = None
     port: PortCheck | None = None
+    cause: Finding | None = None
 
     @property
     def ways(self) -> Iterator[Way]:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
-from overweave.core.findings import Finding, error, warning
+from overweave.core.findings import Finding, Outage, error, warning
 from overweave.core.printable import one_line
 from overweave.overlay.tunnel.connections import has_moved
 from overweave.overlay.tunnel.interface import is_up
@@ -103,7 +104,8 @@ def _unlike_files(host: HostFacts) -> Iterator[Finding]:
         yield error("tunnel.peer", seen, matters=CUT_OFF, fix=REPAIR, host=name)
     if unknown := {peer.key for peer in tunnel.running.peers} - {entry.key for entry in tunnel.entries}:
         seen = f"its tunnel accepts keys of no host of the fleet: {one_line(some(sorted(unknown)), 200)}"
-        yield error("tunnel.peer", seen, matters="they reach the overlay's ports", fix=REPAIR, host=name)
+        finding = error("tunnel.peer", seen, matters="they reach the overlay's ports", fix=REPAIR, host=name)
+        yield replace(finding, breaks=Outage(0))
     if (link := host.interfaces.named(INTERFACE)) and link.mtu != tunnel.settings.mtu:
         seen = f"{INTERFACE} has the MTU {link.mtu}, and should have {tunnel.settings.mtu}"
         yield error("tunnel.mtu", seen, matters="large packets are split or lost", fix=REPAIR, host=name)
@@ -120,7 +122,7 @@ def routes(live: Live, places: Places) -> list[Fault]:
     """Hosts that have a tunnel, and have not moved into it."""
     seen, matters = "its overlay goes past the tunnel", "its packets leave in clear"
     return [
-        Fault(error("tunnel.routes", seen, matters=matters, fix=DEPLOY, host=name))
+        Fault(replace(error("tunnel.routes", seen, matters=matters, fix=DEPLOY, host=name), breaks=Outage(0)))
         for name in unrouted(live.facts)
         if (tunnel := live.facts.hosts[name].tunnel).settings and not tunnel.routes.whole
     ]
@@ -159,7 +161,7 @@ def _of_peers(host: HostFacts, up: list[HostFacts]) -> Iterator[Finding]:
                 )
     if unknown:
         seen = f"its tunnel does not know the key of {some(unknown)}"
-        yield error("tunnel.peer", seen, matters=CUT_OFF, fix=DEPLOY, host=host.name)
+        yield error("tunnel.peer", seen, matters=CUT_OFF, fix=DEPLOY, host=host.name).about(unknown)
 
 
 def _silent(host: HostFacts, other: HostFacts, endpoint: str) -> Finding:
@@ -169,4 +171,4 @@ def _silent(host: HostFacts, other: HostFacts, endpoint: str) -> Finding:
         matters=CUT_OFF,
         fix=f"let firewalls pass UDP to {endpoint}; {DEPLOY} looks for another way",
         host=host.name,
-    )
+    ).about([other.name])

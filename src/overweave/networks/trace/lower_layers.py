@@ -1,0 +1,48 @@
+"""Why packets between two hosts don't pass at all. The hops of a trace then show only effects of that."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from overweave.core.errors import Refused, UsageError
+from overweave.core.findings import Outage
+from overweave.overlay.doctor.lower_layers import outages
+from overweave.overlay.layers import cause_of
+from overweave.overlay.look import look
+from overweave.overlay.session import Session
+from overweave.overlay.tunnel.relays import relays_of
+
+from .model import Kind, Trace, Way
+
+BETWEEN_HOSTS = (Kind.NEIGHBOUR, Kind.FORWARDING, Kind.TUNNEL, Kind.UNDERLAY)
+
+
+def with_cause(session: Session, trace: Trace) -> Trace:
+    """The trace with the fault that doctor and the proof name for its two hosts, if there is one."""
+    hosts = tuple(dict.fromkeys(hop.space.host for way in trace.ways for hop in way.hops))
+    if trace.driver != "overlay" or len(hosts) < 2 or all(way.arrives for way in trace.ways):
+        return trace
+    try:
+        facts = look(session)
+    except (Refused, UsageError):
+        # A trace also works on hosts that don't make one fleet.
+        return trace
+    dead = any(way.echo and not way.echo.answered for way in trace.ways)
+    outage = Outage.DATA if dead else Outage.SIZE
+    if trace.broken and trace.broken.kind in (Kind.NEIGHBOUR, Kind.FORWARDING):
+        outage |= Outage.CONTROL
+    cause = cause_of(outage, hosts, outages(session, facts, [(hosts[0], hosts[-1])]), relays_of(facts))
+    if cause is None:
+        return trace
+    there, back = (way and _with_remedy(way, cause.fix) for way in (trace.there, trace.back))
+    return replace(trace, there=there, back=back, cause=cause)
+
+
+def _with_remedy(way: Way, fix: str) -> Way:
+    hops = (
+        replace(hop, problems=tuple(replace(problem, fix=fix) for problem in hop.problems))
+        if hop.kind in BETWEEN_HOSTS
+        else hop
+        for hop in way.hops
+    )
+    return replace(way, hops=tuple(hops))
