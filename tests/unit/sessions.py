@@ -13,6 +13,7 @@ from overweave.core.command import Result
 from overweave.core.parallel import Cancel
 from overweave.inventory import load
 from overweave.overlay.session import IS_THERE, Session
+from overweave.remote.facts import engine_death
 from overweave.remote.lock import FleetLock
 
 NETWORK = "kp3q8m0v2jt7"
@@ -46,6 +47,8 @@ class Answering:
     def ask(self, *queries):
         if queries == (IS_THERE,):
             return (Result(IS_THERE, 0, "", ""),)
+        if queries == (engine_death.QUERY,):
+            return (Result(engine_death.QUERY, 0, "", ""),)
         if "docker/netns" in queries[0].shell():
             return self._namespaces(*queries)
         if "date" in queries[0].shell():
