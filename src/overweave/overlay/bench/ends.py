@@ -10,6 +10,7 @@ from typing import Any
 
 from overweave.core.command import query_script
 from overweave.core.errors import OverweaveError, Refused
+from overweave.core.ip import vxlan_overhead
 from overweave.core.model import Fleet
 from overweave.core.protocols import Reader
 from overweave.overlay import anchor
@@ -72,7 +73,8 @@ def find_ends(reader: Reader, fleet: Fleet, facts: HostFacts, advertise: Adverti
         raise no_anchor(fleet, name)
     enabled = features(offloads.stdout) if offloads.ok else None
     tunnel = "" if not fleet.tunnel else USER_SPACE if in_user_space(facts) else KERNEL
-    device = Device(advertise.interface, advertise.mtu, link.mtu, enabled, tunnel)
+    overhead = vxlan_overhead(advertise.address)
+    device = Device(advertise.interface, advertise.mtu, link.mtu, enabled, tunnel, overhead)
     return End(advertise.address, inner, pid, device)
 
 

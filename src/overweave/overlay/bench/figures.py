@@ -6,6 +6,8 @@ import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+from overweave.core.model import VXLAN_OVERHEAD
+
 from .schedule import Pair
 
 UNDERLAY, OVERLAY = "underlay", "overlay"
@@ -90,13 +92,15 @@ class Measured:
 @dataclass(frozen=True)
 class Device:
     """The interface by which a host's packets leave. ``inner_mtu`` is that of a container. ``features`` come
-    from ``ethtool -k``, None without it. ``tunnel`` says where WireGuard runs, "" without a tunnel."""
+    from ``ethtool -k``, None without it. ``tunnel`` says where WireGuard runs, "" without a tunnel.
+    ``overhead``: the bytes that VXLAN adds to a packet."""
 
     interface: str
     mtu: int
     inner_mtu: int
     features: Mapping[str, bool] | None = None
     tunnel: str = ""
+    overhead: int = VXLAN_OVERHEAD
 
 
 @dataclass(frozen=True)

@@ -14,8 +14,8 @@ ENOUGH = 0.9
 """Share of the underlay's rate that an overlay should reach. Below that, there is a reason to find."""
 FULL = 0.9
 """Share of the time from which a processor counts as always busy."""
-HEADERS, FRAME, ENCAPSULATION = 52, 38, 50
-"""Bytes: IPv4 and TCP with time stamps; Ethernet with preamble, checksum and gap; VXLAN."""
+HEADERS, FRAME = 52, 38
+"""Bytes: IPv4 and TCP with time stamps; Ethernet with preamble, checksum and gap."""
 FEATURES = {
     "tx-udp_tnl-segmentation": "a processor cuts VXLAN packets",
     "tcp-segmentation-offload": "a processor cuts TCP data into packets",
@@ -61,7 +61,7 @@ def _median(pairs: Sequence[Measured], name: str) -> float | None:
 
 def best_share(device: Device) -> float:
     """The share of the underlay's rate that the overlay could reach if only the wire limited it."""
-    overlay_share = (device.inner_mtu - HEADERS) / (device.inner_mtu + ENCAPSULATION + FRAME)
+    overlay_share = (device.inner_mtu - HEADERS) / (device.inner_mtu + device.overhead + FRAME)
     return overlay_share / ((device.mtu - HEADERS) / (device.mtu + FRAME))
 
 
@@ -74,16 +74,16 @@ def _tunnel_limits(devices: Mapping[str, Device], *, slow: bool) -> Iterator[Lim
 
 
 def _mtu_limits(devices: Mapping[str, Device]) -> Iterator[Limit]:
-    alike: dict[tuple[int, int], list[str]] = {}
+    alike: dict[tuple[int, int, int], list[str]] = {}
     for host, device in devices.items():
-        alike.setdefault((device.mtu, device.inner_mtu), []).append(host)
-    for (mtu, inner), hosts in alike.items():
+        alike.setdefault((device.mtu, device.inner_mtu, device.overhead), []).append(host)
+    for (mtu, inner, overhead), hosts in alike.items():
         share = best_share(devices[hosts[0]])
         text = (
             f"{inner - HEADERS} bytes of data in a packet, compared with {mtu - HEADERS} on the underlay: "
             f"at best {share:.2f} of it"
         )
-        spare = mtu - ENCAPSULATION - inner
+        spare = mtu - overhead - inner
         # A tunnel needs room of its own, and the path below it may be narrower than the interfaces.
         if spare > 0 and not devices[hosts[0]].tunnel:
             text += (

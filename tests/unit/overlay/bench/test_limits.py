@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from overweave.core.ip import vxlan_overhead
 from overweave.overlay.bench.advice import advice
 from overweave.overlay.bench.figures import (
     KERNEL,
@@ -127,3 +128,13 @@ def test_a_tunnel_in_user_space_is_the_cause_and_no_offload_is_blamed():
     assert "could be" not in found[1].text, "the tunnel needs those bytes"
     result = Benchmark("overweave", ("a", "b"), (), devices, 1, 1, limits=found)
     assert [(one.hosts, "modprobe wireguard" in one.text) for one in advice(result, {})] == [(("b",), True)]
+
+
+def test_the_room_that_the_header_of_ipv6_takes_is_not_spare():
+    def text(mtu):
+        device = Device("eth0", mtu, 1430, ALL_ON, overhead=vxlan_overhead("fd00::1"))
+        (only,) = limits(measured(0.96), {"a": device})
+        return only.text
+
+    assert "larger" not in text(1500)
+    assert "packets could be 7500 bytes larger" in text(9000)
