@@ -1,0 +1,207 @@
+"""Findings about routes, from the lookups of a real kernel. Each remedy is typed, and ends its finding."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from ipaddress import IPv6Interface
+
+import pytest
+from tests.contract.kernel import HOST, alone, summary
+from tests.golden.site import Site, inventory_of
+from tests.unit.overlay.doctor.swarmed import SwarmOverlay
+
+from overweave.overlay.flows import in_vpn
+from overweave.overlay.preflight import routes
+from overweave.remote.facts.interfaces import Interface
+
+pytestmark = pytest.mark.lab
+
+VPN = """
+ip tuntap add tailscale0 mode tun
+ip link set tailscale0 mtu 1280 up
+ip address add 100.64.0.12/32 dev tailscale0
+ip rule add pref 5270 lookup 52
+ip -6 rule add pref 5270 lookup 52
+"""
+PEERS = "10.0.0.11, 10.0.0.13"
+
+
+@pytest.fixture
+def kernel():
+    with alone() as made:
+        made.sh(VPN)
+        yield made
+
+
+def new_swarm(count=3, advertise=None):
+    wanted = inventory_of(count, backend="swarm", store={})
+    for number, host in enumerate(wanted["hosts"].values(), 11):
+        if advertise:
+            host["advertise"] = advertise.format(number)
+    return Site(wanted)
+
+
+def over_vpn():
+    site = new_swarm(advertise="tailscale0")
+    for number, box in enumerate(site.boxes.values(), 11):
+        box.interfaces["tailscale0"] = [1280, f"100.64.0.{number}/32"]
+    return site.facts()
+
+
+def over_ipv6(kernel):
+    kernel.sh("ip address add fd00::12/64 dev eth0 nodad")
+    facts, hosts = new_swarm(advertise="fd00::{}").facts(), {}
+    for number, (name, host) in enumerate(facts.hosts.items(), 11):
+        added = Interface("eth6", 1500, (), (IPv6Interface(f"fd00::{number}/64"),))
+        interfaces = replace(host.interfaces, all=(*host.interfaces.all, added))
+        hosts[name] = replace(host, interfaces=interfaces, engine=replace(host.engine, version="28.5.2"))
+    return replace(facts, hosts=hosts)
+
+
+def with_bridge(kernel, name="docker_gwbridge", network="docker_gwbridge"):
+    kernel.sh(f"ip link add {name} up type bridge; ip address add 172.18.0.1/16 dev {name}")
+    overlay = SwarmOverlay()
+    overlay.site.boxes[HOST].networks[network] = ["172.18.0.0/16"]
+    assert kernel.doctor(overlay) == []
+    return overlay
+
+
+def test_a_vpn_that_takes_none_of_the_overlays_packets_is_no_finding(kernel):
+    kernel.sh("ip route add 192.168.7.0/24 dev tailscale0 table 52")
+    assert kernel.preflight(new_swarm().facts()) == []
+    assert kernel.doctor(SwarmOverlay()) == []
+
+
+@pytest.mark.parametrize("default_route", ["", "ip route add default via 10.0.0.1"])
+def test_a_swarm_over_a_vpn_gets_no_warning(kernel, default_route):
+    kernel.sh(f"for n in 11 13; do ip route add 100.64.0.$n dev tailscale0 table 52; done; {default_route}")
+    assert kernel.preflight(over_vpn()) == []
+    assert in_vpn(kernel.gather(over_vpn())) == {HOST: "tailscale0"}
+
+
+@pytest.mark.parametrize(
+    ("default_route", "seen"),
+    [
+        ("", "host2 has no route to 100.64.0.13"),
+        ("ip route add default via 10.0.0.1", "host2 sends to 100.64.0.13 by eth0, not by tailscale0"),
+    ],
+)
+def test_a_peer_that_the_vpn_lacks_is_named_and_the_swarm_stays_in_the_vpn(kernel, default_route, seen):
+    kernel.sh(f"ip route add 100.64.0.11 dev tailscale0 table 52; {default_route}")
+    (finding,) = kernel.preflight(over_vpn())
+    assert summary(finding) == ("error", "route.peer", HOST, seen)
+    assert "see that the VPN is up on both hosts" in finding.fix
+    assert "advertise" not in finding.fix
+
+
+@pytest.mark.parametrize(("table", "named"), [("52", " (table 52)"), ("main", "")])
+def test_a_vpns_route_over_the_peers_is_an_error(kernel, table, named):
+    kernel.sh(f"ip route add 10.0.0.8/29 dev tailscale0 table {table}")
+    (finding,) = kernel.preflight(new_swarm().facts())
+    seen = f"host2 sends to {PEERS} by tailscale0{named}, not by eth0"
+    assert summary(finding) == ("error", "route.peer", HOST, seen)
+    assert [summary(fault.finding) for fault in kernel.doctor(SwarmOverlay())] == [summary(finding)]
+    kernel.type_remedy(finding)
+    assert kernel.preflight(new_swarm().facts()) == []
+    assert "dev tailscale0" in kernel.sh("ip route get 10.0.0.14"), "the VPN keeps all other addresses"
+
+
+def test_one_rule_leads_many_peers_back(kernel):
+    kernel.sh("ip route add default dev tailscale0 table 52")
+    facts = new_swarm(12).facts()
+    (finding,) = kernel.preflight(facts)
+    assert finding.fix.startswith("`ip rule add pref 5269 to 10.0.0.0/24 lookup main` there")
+    kernel.type_remedy(finding)
+    assert kernel.preflight(facts) == []
+
+
+def test_a_rule_for_the_port_of_vxlan_alone_is_found(kernel):
+    kernel.sh(
+        "ip rule add pref 100 ipproto 17 dport 4789 lookup 7; ip route add default dev tailscale0 table 7"
+    )
+    (finding,) = kernel.preflight(new_swarm().facts())
+    assert finding.seen == f"host2 sends to {PEERS} by tailscale0 (table 7), not by eth0"
+    kernel.type_remedy(finding)
+    assert kernel.preflight(new_swarm().facts()) == []
+
+
+@pytest.mark.parametrize(("table", "named"), [("52", " (table 52)"), ("main", "")])
+def test_a_vpns_route_over_ipv6_peers_is_an_error(kernel, table, named):
+    facts = over_ipv6(kernel)
+    assert kernel.preflight(facts) == []
+    kernel.sh("ip address add fd7a::12/128 dev tailscale0 nodad")
+    kernel.sh(f"ip route add fd00::10/124 dev tailscale0 table {table}")
+    (finding,) = kernel.preflight(facts)
+    seen = f"host2 sends to fd00::11, fd00::13 by tailscale0{named}, not by eth0"
+    assert summary(finding) == ("error", "route.peer", HOST, seen)
+    kernel.type_remedy(finding)
+    assert kernel.preflight(facts) == []
+
+
+@pytest.mark.parametrize("kind", ["prohibit", "unreachable", "blackhole"])
+@pytest.mark.parametrize("peer", ["10.0.0.11", "fd00::11"])
+def test_a_route_that_refuses_one_peer_is_named_by_its_type(kernel, kind, peer):
+    facts = over_ipv6(kernel) if ":" in peer else new_swarm().facts()
+    kernel.sh(f"ip route add {kind} {peer} table 52")
+    (finding,) = kernel.preflight(facts)
+    seen = f"host2 has no route to {peer}: the lookup ends in `{kind}`"
+    assert summary(finding) == ("error", "route.peer", HOST, seen)
+    assert finding.matters == "it is cut off from host1"
+    assert f"{kind} {peer} " in kernel.type_remedy(finding)
+
+
+def test_a_secondary_address_is_an_error_before_any_change(kernel):
+    kernel.sh("ip address flush dev eth0; for n in 2 12; do ip address add 10.0.0.$n/24 dev eth0; done")
+    (finding,) = kernel.preflight(new_swarm().facts())
+    seen = "it sends to host1, host3 from 10.0.0.2, and is known by 10.0.0.12"
+    assert summary(finding) == ("error", "addresses.source", HOST, seen)
+    kernel.type_remedy(finding)
+    assert kernel.preflight(new_swarm().facts()) == []
+
+
+def test_snat_to_the_secondary_address_is_trusted_until_packets_get_lost(kernel):
+    kernel.sh("ip address flush dev eth0; for n in 2 12; do ip address add 10.0.0.$n/24 dev eth0; done")
+    facts, snat = (
+        new_swarm().facts(),
+        "iptables -t nat -A POSTROUTING -p udp --dport 4789 -j SNAT --to-source",
+    )
+    kernel.sh(f"{snat} 10.0.0.120")
+    assert [finding.check for finding in kernel.preflight(facts)] == ["addresses.source"]
+    kernel.sh(f"iptables -t nat -F; {snat} 10.0.0.12")
+    assert kernel.preflight(facts) == []
+    (finding,) = routes.findings(kernel.gather(facts), red=[("host1", HOST)])
+    assert summary(finding)[:2] == ("error", "addresses.source")
+
+
+@pytest.mark.parametrize(
+    ("route", "seen"),
+    [
+        ("172.18.0.0/24 dev tailscale0 table 52", "172.18.0.0/24 dev tailscale0 (table 52)"),
+        ("172.18.9.0/24 dev tailscale0 table 52", "172.18.9.0/24 dev tailscale0 (table 52)"),
+        ("172.16.0.0/12 dev tailscale0 table 52", "172.16.0.0/12 dev tailscale0 (table 52)"),
+        ("172.18.0.0/24 dev tailscale0", "172.18.0.0/24 dev tailscale0"),
+        ("172.18.0.0/24 via 10.0.0.1", "172.18.0.0/24 dev eth0"),
+    ],
+)
+def test_a_route_over_the_gateway_bridge_is_an_error(kernel, route, seen):
+    overlay = with_bridge(kernel)
+    kernel.sh(f"ip route add {route}")
+    (finding,) = (fault.finding for fault in kernel.doctor(overlay))
+    seen = f"the route {seen} takes the packets for docker_gwbridge"
+    assert summary(finding) == ("error", "route.bridge", HOST, seen)
+    assert finding in kernel.preflight(overlay.site.facts())
+    kernel.type_remedy(finding)
+    assert kernel.doctor(overlay) == []
+
+
+def test_a_wider_route_in_the_main_table_leaves_the_bridge_its_packets(kernel):
+    overlay = with_bridge(kernel)
+    kernel.sh("ip route add 172.16.0.0/12 dev tailscale0")
+    assert kernel.doctor(overlay) == []
+
+
+def test_a_route_over_another_bridge_is_a_warning(kernel):
+    overlay = with_bridge(kernel, "docker0", "bridge")
+    kernel.sh("ip route add 172.18.0.0/24 dev tailscale0 table 52")
+    (fault,) = kernel.doctor(overlay)
+    assert summary(fault.finding)[:2] == ("warning", "route.bridge")
