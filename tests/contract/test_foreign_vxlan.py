@@ -1,4 +1,4 @@
-"""Another program's VXLAN device in a real kernel, which also says whether an engine's would fit beside it."""
+"""Another program's VXLAN device in a real kernel, which also says whether an engine's fits beside it."""
 
 from __future__ import annotations
 
