@@ -41,6 +41,12 @@ def new_swarm(count=3, advertise=None):
     return Site(wanted)
 
 
+def with_a_far_host():
+    wanted = inventory_of(3, backend="swarm", store={})
+    wanted["hosts"]["host3"]["address"] = "10.0.7.13"
+    return Site(wanted).facts()
+
+
 def over_vpn():
     site = new_swarm(advertise="tailscale0")
     for number, box in enumerate(site.boxes.values(), 11):
@@ -205,3 +211,44 @@ def test_a_route_over_another_bridge_is_a_warning(kernel):
     kernel.sh("ip route add 172.18.0.0/24 dev tailscale0 table 52")
     (fault,) = kernel.doctor(overlay)
     assert summary(fault.finding)[:2] == ("warning", "route.bridge")
+
+
+def test_a_refusing_route_over_the_gateway_bridge_is_an_error(kernel):
+    overlay = with_bridge(kernel)
+    kernel.sh("ip route add prohibit 172.18.0.0/24")
+    (fault,) = kernel.doctor(overlay)
+    seen = "host2 has no route to 172.18.0.2 on docker_gwbridge: the lookup ends in `prohibit`"
+    assert summary(fault.finding) == ("error", "route.bridge", HOST, seen)
+    assert "prohibit 172.18.0.0/24" in kernel.type_remedy(fault.finding)
+
+
+@pytest.mark.parametrize("route", ["default dev tailscale0 table 52", "0.0.0.0/1 dev tailscale0"])
+def test_peers_behind_a_router_are_led_back_to_it(kernel, route):
+    facts = with_a_far_host()
+    kernel.sh("ip route add default via 10.0.0.1; ip route add throw 10.0.0.0/24 table 52")
+    assert kernel.preflight(facts) == []
+    kernel.sh(f"ip route add {route}")
+    (finding,) = kernel.preflight(facts)
+    assert finding.seen.startswith("host2 sends to 10.0.7.13 by tailscale0")
+    kernel.type_remedy(finding)
+    assert kernel.preflight(facts) == []
+    assert "via 10.0.0.1 dev eth0" in kernel.sh("ip route get 10.0.7.13")
+
+
+@pytest.mark.parametrize("kind", ["prohibit", "blackhole"])
+def test_a_rule_that_refuses_a_peer_is_shown_by_the_remedy(kernel, kind):
+    kernel.sh(f"ip rule add pref 100 to 10.0.0.11 {kind}")
+    (finding,) = kernel.preflight(new_swarm().facts())
+    assert summary(finding)[:3] == ("error", "route.peer", HOST)
+    assert f"to 10.0.0.11 {kind}" in kernel.type_remedy(finding)
+
+
+def test_a_missing_route_and_an_unreachable_rule_look_alike_so_the_remedy_names_both(kernel):
+    (finding,) = kernel.preflight(with_a_far_host())
+    assert summary(finding) == ("error", "route.peer", HOST, "host2 has no route to 10.0.7.13")
+    kernel.type_remedy(replace(finding, fix=finding.fix.replace("ROUTER", "10.0.0.1")))
+    assert kernel.preflight(with_a_far_host()) == []
+    kernel.sh("ip rule add pref 100 to 10.0.7.13 unreachable")
+    assert kernel.preflight(with_a_far_host()) == [finding]
+    assert finding.fix.endswith("look for `unreachable` in `ip rule`")
+    assert "to 10.0.7.13 unreachable" in kernel.sh("ip rule")

@@ -151,9 +151,9 @@ def _remedy(routing: Routing, detour: Detour) -> str:
             f"{flow.interface} has no route to {first}: see that the VPN is up on both hosts, and lists both"
         )
     if direct is None:
-        return (
-            f"add a route there: `{ip} route add {first} via ROUTER dev {flow.interface} src {flow.source}`"
-        )
+        add = f"add a route there: `{ip} route add {first} via ROUTER dev {flow.interface} src {flow.source}`"
+        # A rule of this type fails a lookup with the same error as a missing route.
+        return f"{add}; if it has one, look for `unreachable` in `{ip} rule`" if taken.failure else add
     whole = flow.traffic is Traffic.BRIDGE or (len(detour.addresses) > MANY and not direct.gateway)
     priority = routing.priorities.get((flow.family, taken.table))
     if priority and taken.table != direct.table and not taken.failure:
