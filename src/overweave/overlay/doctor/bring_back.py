@@ -15,7 +15,7 @@ from overweave.overlay.swarm_mode.strays import Kind, Stray, recorded_seats, str
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import INACTIVE
 from overweave.remote.facts.swarm.rejoin import Rejoin, look_at_seats, read_note
-from overweave.remote.steps import JoinSwarm, LeaveSwarm, Plan, Stage, Step
+from overweave.remote.steps import JoinSwarm, LeaveSwarm, Plan, RemoveVxlan, Stage, Step, make_plan
 
 from .fault import Fault
 from .swarm import CHECK_OF
@@ -33,8 +33,15 @@ def plan_return(session: Session, facts: FleetFacts, faults: Sequence[Fault], do
         if (stray.host, CHECK_OF[stray.kind]) in lasting and (
             stray.kind is Kind.TWICE or stray.host not in joined
         ):
-            return make_bridge_first(_plan(session, facts, stray), facts)
+            back = make_bridge_first(_plan(session, facts, stray), facts)
+            return make_plan(_remove_leftovers(stray.host, faults), *back.stages)
     return Plan()
+
+
+def _remove_leftovers(host: str, faults: Sequence[Fault]) -> Stage:
+    """While a dead engine's VXLAN device has the overlay's VNI, the host's new anchor can't start."""
+    steps = (step for fault in faults for step in fault.remedies if isinstance(step, RemoveVxlan))
+    return Stage("left devices", tuple(step for step in steps if step.host == host))
 
 
 def _plan(session: Session, facts: FleetFacts, stray: Stray) -> Plan:
