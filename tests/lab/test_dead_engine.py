@@ -18,6 +18,11 @@ truncate -s 20001 /var/lib/docker/swarm/raft/wal-v3-encrypted/*.wal
 systemctl start --no-block docker
 """
 PANICS = "journalctl -u docker -o cat | grep -c level=panic || :"
+LEAVE_DEVICE = """\
+for space in /run/docker/netns/*-*; do nsenter --net="$space" ip link del vxlan0 || :; done
+ip -d link | grep -q 'vxlan id 4097 ' || ip link add vx-001001-aaaaa type vxlan id 4097 dstport 4789
+"""
+"""What is left when the engine dies while it builds the overlay. Its panic comes just then only at times."""
 
 
 def test_a_manager_with_a_damaged_raft_log_comes_back(tmp_path):
@@ -32,5 +37,6 @@ def test_a_manager_with_a_damaged_raft_log_comes_back(tmp_path):
             assert "Was the raft log corrupted" in said
             assert "hangs" not in said
         bed.do("host3", re.findall("`(systemctl stop [^`]+)`", said)[0])
-        bed.fab("repair", "--yes").ok()
+        bed.do("host3", LEAVE_DEVICE)
+        assert "remove vxlan device vx-001001-" in bed.fab("repair", "--yes").ok().out
         bed.prove(GREEN)
