@@ -1,0 +1,49 @@
+"""A swarm that somebody made at IPv6 addresses, on hosts that ssh reaches by IPv4."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from tests.lab import swarms
+from tests.lab.bed import GREEN, NOTHING_TO_DO
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+ADDRESSES = {f"host{number}": f"fd00:96::1{number}" for number in (1, 2, 3)}
+LISTEN = "--listen-addr '[::]:2377'"
+MTU = 1430
+"""The hosts' 1500, less the 70 bytes of VXLAN over IPv6."""
+PING_HEADERS = 28
+
+
+@pytest.fixture
+def swarm(tmp_path):
+    with swarms.hosts_with("28", tmp_path) as bed:
+        for name, address in ADDRESSES.items():
+            bed.do(name, f"ip -6 address add {address}/64 dev eth0 nodad")
+        swarms.begin(bed, LISTEN, ADDRESSES["host1"])
+        for name in ("host2", "host3"):
+            swarms.join(bed, name, f"{LISTEN} --advertise-addr {ADDRESSES[name]}")
+        yield bed
+
+
+def test_it_is_deployed_with_room_for_the_larger_header_and_is_healthy(swarm):
+    assert GREEN in swarm.deploy().ok().out
+    assert swarm.deploy().ok().out.startswith(NOTHING_TO_DO)
+
+    for name, container in (("host1", "c1"), ("host2", "c2")):
+        swarms.run(swarm, name, container)
+        assert int(swarm.do(name, f"docker exec {container} cat /sys/class/net/eth0/mtu")) == MTU
+    swarm.do("host1", f"docker exec c1 ping -c 1 -w 30 -s {MTU - PING_HEADERS} c2")
+
+    status = swarm.fab("status").ok().out
+    assert [address for address in ADDRESSES.values() if address not in status] == [], status
+    swarm.fab("trace", "c1", "c2").ok()
+
+    # The swarm came with an ingress network of the engines' own size.
+    healthy = json.loads(swarm.fab("doctor", "--json", "-").ok().out)
+    (warning,) = healthy["findings"]
+    assert warning["seen"].startswith("containers on ingress have the MTU 1450, which is 20 bytes too much")
+    swarms.remove_ingress(swarm)
+    swarm.do("host1", warning["fix"].split("`")[-2])
+    assert "nothing found" in swarm.fab("doctor").ok().out
