@@ -124,7 +124,7 @@ def test_an_engine_that_waits_for_its_store_is_not_the_cause(tmp_path):
         bed.deploy("--encrypt").ok()
         bed.do("host3", f"iptables -I {TUNNEL_PORT}")
         cause = only_error(bed, "doctor")
-        assert (cause["check"], cause["host"]) == ("firewall.tunnel", "host3")
+        assert (cause["check"], cause["host"]) == ("tunnel.firewall", "host3")
         assert only_error(bed, "preflight")["seen"] == cause["seen"]
         for words in (("validate-overlay",), ("trace", ANCHOR.format("host1"), ANCHOR.format("host3"))):
             ran = bed.fab(*words)

@@ -25,7 +25,7 @@ from overweave.overlay.proof.diagnose import with_lower_layers
 from overweave.overlay.proof.matrix import Cause
 from overweave.remote.steps import RestartEngine
 
-BLOCKED = error("firewall.tunnel", "a rule drops udp 51820", fix="open it", host="c").about("ab")
+BLOCKED = error("tunnel.firewall", "a rule drops udp 51820", fix="open it", host="c").about("ab")
 VXLAN = replace(error("firewall.input", "a rule drops udp 4789", host="c").about("a"), breaks=Outage.DATA)
 NODE = error("swarm.node", "its node is down", fix="restart docker", host="c")
 HANDSHAKE = error("tunnel.handshake", "no handshake", host="a").about("c")
@@ -75,7 +75,7 @@ def test_all_that_follows_from_a_blocked_tunnel_port_is_folded_under_it():
         pytest.param(BLOCKED, unseen("d", "c"), id="a peer that the rule spares"),
         pytest.param(BLOCKED, error("endpoints.duplicate", "twice", host="c"), id="no effect of anything"),
         pytest.param(VXLAN, unseen("a", "c"), id="another port"),
-        pytest.param(warning("firewall.tunnel", "may", host="c"), NODE, id="a warning"),
+        pytest.param(warning("tunnel.firewall", "may", host="c"), NODE, id="a warning"),
         pytest.param(
             error("host.silent", "off", host="c"), error("swarm.leader", "none").about("c"), id="quorum"
         ),
@@ -115,8 +115,8 @@ def test_an_effect_that_outlasts_its_cause_is_reported():
 @pytest.mark.parametrize(
     ("problem", "checks"),
     [
-        (EngineSilent("it hangs"), ["firewall.tunnel"]),
-        (Unreachable("off"), ["host.silent", "firewall.tunnel"]),
+        (EngineSilent("it hangs"), ["tunnel.firewall"]),
+        (Unreachable("off"), ["host.silent", "tunnel.firewall"]),
     ],
 )
 def test_an_engine_that_hangs_is_an_effect_and_a_dead_host_is_not(problem, checks):

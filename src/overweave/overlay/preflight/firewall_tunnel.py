@@ -86,7 +86,7 @@ def _as_finding(facts: FleetFacts, name: str, losses: list[_Loss], *, cut: bool)
     )
     fix = joined(fixes)
     return (error if cut else warning)(
-        "firewall.tunnel", "; ".join(seen), matters=matters, fix=fix, host=name
+        "tunnel.firewall", "; ".join(seen), matters=matters, fix=fix, host=name
     ).about(dict.fromkeys(loss.peer for loss in losses))
 
 

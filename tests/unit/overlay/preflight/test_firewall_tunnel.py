@@ -58,7 +58,7 @@ def found(facts):
 )
 def test_a_rule_that_drops_replies_too_is_one_error_of_its_host(facts, host):
     (finding,) = tunnel_port(ruled(facts(), **{host: [DROP]}))
-    assert (finding.check, finding.severity, finding.host) == ("firewall.tunnel", Severity.ERROR, host)
+    assert (finding.check, finding.severity, finding.host) == ("tunnel.firewall", Severity.ERROR, host)
     assert f"`{DROP}`, table filter (iptables), drops the tunnel's udp 51820 from host" in finding.seen
     assert "iptables -I INPUT -p udp --dport 51820 -j ACCEPT" in finding.fix
 
