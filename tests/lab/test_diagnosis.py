@@ -21,7 +21,8 @@ INNER_UDP = INNER_TCP.replace("=6", "=17")
 
 @dataclass(frozen=True)
 class Fault:
-    """``broke`` and ``mended`` by host. ``where`` of the cause; ``green``: the proof is still green."""
+    """``broke`` and ``mended`` by host. ``where`` of the cause; ``green``: the proof is still green.
+    ``checks``: those of the lower layers that are named, one cause each."""
 
     rule: str
     where: str
@@ -29,6 +30,7 @@ class Fault:
     mended: dict[str, str] = field(default_factory=dict)
     seen: str = ""
     green: bool = False
+    checks: tuple[str | None, ...] = (None,)
 
 
 def rules_of(host, *rules, inside=""):
@@ -77,13 +79,20 @@ FAULTS = [
         "underlay-dead",
         "host2 <-> host3",
         **rules_of("host2", f"INPUT -s {NET}.13 -j DROP", f"OUTPUT -d {NET}.13 -j DROP"),
+        checks=("firewall.input", "firewall.output"),
     ),
     Fault(
         "vxlan-port",
         "host2 -> host1",
         **rules_of("host1", f"INPUT -s {NET}.12 -p udp --dport 4789 -j DROP"),
+        checks=("firewall.input",),
     ),
-    Fault("vxlan-port", "to host3", **rules_of("host3", "INPUT -p udp --dport 4789 -j DROP")),
+    Fault(
+        "vxlan-port",
+        "to host3",
+        **rules_of("host3", "INPUT -p udp --dport 4789 -j DROP"),
+        checks=("firewall.input",),
+    ),
     Fault(
         "row-wrong",
         "host1 -> host2",
@@ -187,7 +196,8 @@ def test_a_fault_is_named_and_nothing_else_is_blamed(deployed, fault):
     ran = deployed.fab("validate-overlay", "--timeout", "1", "--json", str(file))
     found = load(file)
     assert ran.status == (0 if fault.green else 1), ran
-    assert [(its["rule"], its["where"]) for its in found["diagnosis"]] == [(fault.rule, fault.where)], ran.out
+    named = [(its["rule"], its["where"], its.get("check")) for its in found["diagnosis"]]
+    assert named == [(fault.rule, fault.where, check) for check in fault.checks], ran.out
     assert fault.seen in found["diagnosis"][0]["seen"]
     deployed.mend()
     ran = deployed.fab("validate-overlay", "--json", str(file))

@@ -41,13 +41,12 @@ def test_vxlan_that_is_dropped_between_two_hosts_is_red_for_exactly_these(deploy
     for failed in red(found).values():
         assert failed == {"icmp", "udp", "connect", "tcp", "mtu"}
     assert "4 of 6 directed pairs green on overweave" in ran.out
-    (cause,) = found["causes"]
-    assert cause == (
-        "host1 <-> host3: VXLAN packets don't arrive on the underlay, others do (moby#29979, moby#33416): "
-        f"open UDP 4789 from {NET}.11 to {NET}.13; `fab preflight` names the rule that drops it"
-    )
-    seen, _, fix = cause.rpartition(": ")
-    assert f"cause: {seen}\n  fix: {fix}\n" in ran.out
+    assert [(its["rule"], its["where"], its["host"], its["check"]) for its in found["diagnosis"]] == [
+        ("vxlan-port", "host1 <-> host3", "host1", check) for check in ("firewall.input", "firewall.output")
+    ]
+    for its in found["diagnosis"]:
+        assert "drops udp 4789" in its["seen"]
+        assert f"cause: host1: {its['seen']}\n  fix: {its['fix']}\n" in ran.out
     assert ran.said == ""
     assert "  NOT proven\n" in ran.err
     assert deployed.probes() == []
@@ -65,7 +64,7 @@ def test_vxlan_that_is_dropped_one_way_is_red(deployed):
     _, found = proof(deployed, 1)
     assert set(red(found)) == directed("host1", "host2")
     assert len(found["causes"]) == 1
-    assert f"open UDP 4789 from {NET}.12 to {NET}.11" in found["causes"][0]
+    assert f"iptables -I INPUT -p udp -s {NET}.12 --dport 4789 -j ACCEPT" in found["causes"][0]
     refused = deployed.deploy()
     assert refused.status == 4, refused
     assert refused.said.startswith(
@@ -132,10 +131,8 @@ def test_gossip_that_is_blocked_is_red_and_says_what_to_open(deployed):
     assert "table filter (iptables), drops tcp 7946 from host1: " in refused.said
     _, found = proof(deployed, 1)
     assert set(red(found)) == directed("host1", "host2") | directed("host2", "host3")
-    (cause,) = found["diagnosis"]
-    # The others may still have the rows of host2's container from before.
-    assert (cause["rule"], cause["where"].removeprefix("from ")) == ("gossip-port", "host2")
-    assert "open TCP and UDP 7946 between " in found["causes"][0]
+    assert {(cause["rule"], cause["host"]) for cause in found["diagnosis"]} == {("gossip-port", "host2")}
+    assert all("--dport 7946 -j ACCEPT" in cause["fix"] for cause in found["diagnosis"])
 
 
 def test_what_was_stopped_and_what_was_edited_is_set_right(deployed):

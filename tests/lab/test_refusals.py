@@ -592,12 +592,12 @@ def test_everything_that_forbids_it_is_said_at_once(untouched):
         "deploy-overlay",
         inventory=untouched.write("i.yml", inventory),
         status=4,
-        said="host1: there is no interface eth1\n"
-        "  -> it has: eth0\n"
+        said="host2 and host3 both have the host name 'host3': engines tell each other apart by host name\n"
+        "  -> give each its own name: `hostnamectl set-hostname NAME` (docker/classicswarm#1573)\n"
         "host2: /etc/docker/daemon.json is not a JSON object\n"
         "  -> correct the file before the engine restarts: it would not start\n"
-        "host2 and host3 both have the host name 'host3': engines tell each other apart by host name\n"
-        "  -> give each its own name: `hostnamectl set-hostname NAME` (docker/classicswarm#1573)",
+        "host1: there is no interface eth1\n"
+        "  -> it has: eth0",
     )
 
 

@@ -41,7 +41,8 @@ def common_cause(bed, host, peer, tasks=("preflight", "doctor")):
     (cause,) = proof["diagnosis"]
     errors = [trace["cause"], *(only_error(bed, task) for task in tasks)]
     named = {(error["check"], error["host"], error["seen"], error["fix"]) for error in errors}
-    assert named == {(cause["check"], host, cause["seen"], cause["fix"])}
+    assert named == {(cause["check"], cause["host"], cause["seen"], cause["fix"])}
+    assert cause["host"] == host
     return errors[-1]
 
 

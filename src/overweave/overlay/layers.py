@@ -62,7 +62,9 @@ FOLLOWS = {
     "pairs.mtu": Outage.PATH | Outage.SIZE,
     # Without a leader, somebody has to decide whether lost hosts come back. So that is no effect of them.
     **dict.fromkeys(("swarm.leader", "store.leader"), Outage.CONTROL),
-    **dict.fromkeys(("swarm.node", "nodes.missing", "gossip.islands"), Outage.CONTROL),
+    **dict.fromkeys(("swarm.node", "nodes.missing"), Outage.CONTROL),
+    # A repair joins islands although one port of the gossip is closed.
+    "gossip.islands": Outage.PATH,
     **dict.fromkeys(("swarm.manager", "swarm.gossip"), Outage.HOST | Outage.CONTROL | Outage.MEMBER),
     **dict.fromkeys(("rows.neighbour", "rows.forwarding"), Outage.CONTROL | Outage.MEMBER),
 }

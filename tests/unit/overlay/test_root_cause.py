@@ -146,7 +146,7 @@ def test_a_proof_names_the_rule_for_the_pairs_that_it_cuts():
     symptom = Cause("vxlan-port", "to c", "VXLAN is lost", "open 4789", pairs=(("a", "c"), ("b", "c")))
     size = Cause("mtu", "c", "large packets are lost", "lower it", pairs=(("c", "a"),))
     first, *rest = with_lower_layers([size, symptom], [VXLAN], {})
-    assert (first.check, first.where, first.seen) == ("firewall.input", "c", VXLAN.seen)
+    assert (first.check, first.place, first.seen) == ("firewall.input", "c", VXLAN.seen)
     assert (first.pairs, first.effects) == ((("a", "c"),), ("to c: VXLAN is lost",))
     assert rest == [size, replace(symptom, pairs=(("b", "c"),))]
 

@@ -57,7 +57,11 @@ def matrix(result: Matrix) -> dict[str, Any]:
                 "fix": cause.fix,
                 "issues": list(cause.issues),
                 "pairs": [list(pair) for pair in cause.pairs],
-                **({"check": cause.check, "effects": list(cause.effects)} if cause.check else {}),
+                **(
+                    {"check": cause.check, "host": cause.host, "effects": list(cause.effects)}
+                    if cause.check
+                    else {}
+                ),
             }
             for cause in result.causes
         ],

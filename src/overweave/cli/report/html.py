@@ -137,7 +137,7 @@ def _compact_verdicts(verdicts: Mapping[str, Verdict]) -> dict[str, list[Any]]:
 
 def _cause_data(cause: Cause, numbers: Mapping[str, int]) -> dict[str, Any]:
     return {
-        "where": one_line(cause.where),
+        "where": one_line(cause.place),
         "seen": one_line(cause.seen),
         "fix": one_line(cause.fix),
         "issues": [one_line(issue, 100) for issue in cause.issues],

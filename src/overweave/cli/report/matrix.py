@@ -236,7 +236,7 @@ def _cause_lines(causes: Sequence[Cause]) -> Iterator[Text]:
     """Causes that differ only in their place are shown once."""
     alike: dict[tuple[str, str, tuple[str, ...]], list[str]] = {}
     for cause in causes:
-        alike.setdefault((cause.seen, cause.fix, cause.issues), []).append(cause.where)
+        alike.setdefault((cause.seen, cause.fix, cause.issues), []).append(cause.place)
     for (what, fix, issues), where in list(alike.items())[:SHOWN]:
         known = f" ({one_line(', '.join(issues))})" if issues else ""
         yield Text.assemble(("cause: ", "bold"), f"{one_line(', '.join(where))}: {one_line(what)}{known}")

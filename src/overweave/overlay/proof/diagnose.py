@@ -44,16 +44,18 @@ def with_lower_layers(
     for cause in found:
         by_outage: dict[Finding | None, list[Directed]] = {}
         for pair in cause.pairs if cause.rule in FOLLOWS else ():
-            by_outage.setdefault(cause_of(FOLLOWS[cause.rule], pair, outages, relays), []).append(pair)
+            # All of them: the pair stays red until the last one is fixed.
+            cutting = [one for one in outages if cause_of(FOLLOWS[cause.rule], pair, [one], relays)]
+            for one in cutting or (None,):
+                by_outage.setdefault(one, []).append(pair)
         if not by_outage:
             left.append(cause)
         for outage, pairs in by_outage.items():
             if outage is None:
                 left.append(replace(cause, pairs=tuple(pairs)))
                 continue
-            where = outage.where or "all hosts"
             known = explained.get(outage) or Cause(
-                cause.rule, where, outage.seen, outage.fix, check=outage.check
+                cause.rule, cause.where, outage.seen, outage.fix, check=outage.check, host=outage.host
             )
             effects = (*known.effects, f"{cause.where}: {cause.seen}")
             explained[outage] = replace(known, pairs=(*known.pairs, *pairs), effects=effects)

@@ -105,7 +105,7 @@ class Evidence:
 class Cause:
     """Why pairs are red. ``rule`` is the name of one of the `rules`; ``where`` is a host, a pair or a group;
     ``issues`` are public reports of the same fault. ``check`` names the finding of a lower layer that
-    explains the pairs, "" for none; what they show themselves is then among the ``effects``."""
+    explains the pairs, "" for none. ``host`` then has that fault, and ``effects`` are what the pairs show."""
 
     rule: str
     where: str
@@ -114,13 +114,19 @@ class Cause:
     issues: tuple[str, ...] = ()
     pairs: tuple[tuple[str, str], ...] = ()
     check: str = ""
+    host: str = ""
     effects: tuple[str, ...] = ()
+
+    @property
+    def place(self) -> str:
+        """Where the remedy applies."""
+        return self.host or self.where
 
     @property
     def summary(self) -> str:
         """As one line."""
         known = f" ({', '.join(self.issues)})" if self.issues else ""
-        return f"{self.where}: {self.seen}{known}: {self.fix}"
+        return f"{self.place}: {self.seen}{known}: {self.fix}"
 
 
 @dataclass(frozen=True)
