@@ -33,7 +33,7 @@ EDGE = {
     "yaml": ("inventory/",),
     "typing_extensions": ("remote/apply/actions",),
     "pydantic": ("inventory/",),
-    "cryptography": ("remote/certificates",),
+    "cryptography": ("remote/certificates", "remote/ssh/known_hosts"),
     "jinja2": ("core/render",),
     "rich": ("cli/",),
     "msgpack": ("remote/gossip/", "store/backup/snapshot"),
