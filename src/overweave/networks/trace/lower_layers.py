@@ -14,7 +14,8 @@ from overweave.overlay.tunnel.relays import relays_of
 
 from .model import Kind, Trace, Way
 
-BETWEEN_HOSTS = (Kind.NEIGHBOUR, Kind.FORWARDING, Kind.TUNNEL, Kind.UNDERLAY)
+ENTRIES = (Kind.NEIGHBOUR, Kind.FORWARDING)
+"""Engines remove these for a host that is cut off. To write them by hand would not help."""
 
 
 def with_cause(session: Session, trace: Trace) -> Trace:
@@ -29,19 +30,21 @@ def with_cause(session: Session, trace: Trace) -> Trace:
         return trace
     dead = any(way.echo and not way.echo.answered for way in trace.ways)
     outage = Outage.DATA if dead else Outage.SIZE
-    if trace.broken and trace.broken.kind in (Kind.NEIGHBOUR, Kind.FORWARDING):
+    if trace.broken and trace.broken.kind in ENTRIES:
         outage |= Outage.CONTROL
     cause = cause_of(outage, hosts, outages(session, facts, [(hosts[0], hosts[-1])]), relays_of(facts))
     if cause is None:
         return trace
-    there, back = (way and _with_remedy(way, cause.fix) for way in (trace.there, trace.back))
+    there, back = (
+        way and _with_remedy(way, f"on {cause.where}: {cause.fix}") for way in (trace.there, trace.back)
+    )
     return replace(trace, there=there, back=back, cause=cause)
 
 
 def _with_remedy(way: Way, fix: str) -> Way:
     hops = (
         replace(hop, problems=tuple(replace(problem, fix=fix) for problem in hop.problems))
-        if hop.kind in BETWEEN_HOSTS
+        if hop.kind in ENTRIES
         else hop
         for hop in way.hops
     )
