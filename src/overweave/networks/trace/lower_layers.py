@@ -6,11 +6,17 @@ from dataclasses import replace
 
 from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Outage
-from overweave.overlay.doctor.lower_layers import outages
+from overweave.core.parallel import each
+from overweave.overlay.backend import settle_backend
+from overweave.overlay.doctor.lower_layers import HANGS, outages
 from overweave.overlay.layers import cause_of
 from overweave.overlay.look import look
 from overweave.overlay.session import Session
+from overweave.overlay.tunnel.interface import settle_tunnel
 from overweave.overlay.tunnel.relays import relays_of
+from overweave.remote.facts.docker_unit import Unit
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import look_at_host
 
 from .model import Kind, Trace, Way
 
@@ -23,8 +29,10 @@ def with_cause(session: Session, trace: Trace) -> Trace:
     hosts = tuple(dict.fromkeys(hop.space.host for way in trace.ways for hop in way.hops))
     if trace.driver != "overlay" or len(hosts) < 2 or all(way.arrives for way in trace.ways):
         return trace
+    # A copy: a host that is left out from here on has still taken part in the trace.
+    session = replace(session, hanging=dict(session.hanging))
     try:
-        facts = look(session)
+        facts = _gather(session)
     except (Refused, UsageError):
         # A trace also works on hosts that don't make one fleet.
         return trace
@@ -39,6 +47,17 @@ def with_cause(session: Session, trace: Trace) -> Trace:
         way and _with_remedy(way, f"on {cause.where}: {cause.fix}") for way in (trace.there, trace.back)
     )
     return replace(trace, there=there, back=back, cause=cause)
+
+
+def _gather(session: Session) -> FleetFacts:
+    """An engine that is cut off from its store hangs, and its unit has all that the checks need. So only the
+    engines of a swarm are asked."""
+    names = session.fleet.names
+    hosts = each(names, lambda name: look_at_host(session.hosts[name], HANGS), cancel=session.cancel).all()
+    if not any(isinstance(host.unit, Unit) and host.unit.uses_store for host in hosts.values()):
+        return session.look(lambda: look(session))
+    session.fleet = settle_tunnel(settle_backend(session.fleet, hosts), hosts)
+    return FleetFacts(session.fleet, hosts)
 
 
 def _with_remedy(way: Way, fix: str) -> Way:
