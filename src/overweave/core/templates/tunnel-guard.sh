@@ -91,7 +91,8 @@ write_policies() {
 }
 listed() { nft -s -nn list table inet overweave 2> /dev/null; }
 write_table() {
-  table | nft -f - || { echo "nft can't write the rules that keep the overlay in its tunnel" >&2; exit 1; }
+  # If nft fails at once, each further line of the table would add an error that hides its own.
+  table 2> /dev/null | nft -f - || { echo "nft can't write the rules that keep the overlay in its tunnel" >&2; exit 1; }
   listed | cat > $state/table # SELinux may not let nft write there.
 }
 has_table() { [ -s $state/table ] && [ "$(listed)" = "$(cat $state/table)" ]; }
