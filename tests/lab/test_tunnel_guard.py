@@ -91,10 +91,13 @@ def test_the_engine_starts_only_after_the_guard(encrypted):
     assert not host.run(("systemctl", "start", "docker")).ok
     assert "nft is broken" in bed.fab("repair", "--yes").said, "the script's own error"
     bed.do("host2", f"rm /usr/local/sbin/nft; systemctl --quiet disable {TUNNEL}")
-    drill.off([host], hard=False)
-    drill.on([host])
+    bed.do("host2", f"systemctl stop {TUNNEL} docker.socket docker; sh {FOLDER}/guard.sh down")
+    # It may fail: an engine that knows its managers only by their addresses in the tunnel needs that.
+    host.run(("sh", "-c", "systemctl reset-failed; systemctl start docker"))
     assert "no_leak" in bed.do("host2", "nft list table inet overweave"), "even without the tunnel's unit"
     bed.do("host2", f"systemctl --quiet enable --now {TUNNEL}")
+    drill.off([host], hard=False)
+    drill.on([host])
     bed.fab("repair", "--yes")
     bed.prove(GREEN, 180)
 

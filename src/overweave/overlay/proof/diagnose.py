@@ -13,7 +13,7 @@ from overweave.overlay.layers import Relays, cause_of
 from .agents import Directed
 from .matrix import Cause, Matrix
 from .rules import FOLLOWS, IN_CLEAR, RULES, UNEXPLAINED, Rule
-from .signs import Context, of_pair
+from .signs import IN_TUNNEL, Context, of_pair
 
 
 def causes(matrix: Matrix, context: Context) -> tuple[Cause, ...]:
@@ -29,6 +29,9 @@ def causes(matrix: Matrix, context: Context) -> tuple[Cause, ...]:
         _add_causes(rule, matching, matrix, context, distinct)
         for pair in matching:
             left.pop(pair, None)
+        if matching and IN_TUNNEL in rule.signs:
+            # The gossip stops with the tunnel, so the other direction soon lacks its FDB entries, too.
+            left = dict.fromkeys(pair for pair in left if "-back u:udp-4789" not in signs[pair])
     # The pairs that are left lack only answers, so their other direction has the cause, unless that one is
     # left, too.
     _add_causes(UNEXPLAINED, [(a, b) for a, b in left if (b, a) in left], matrix, context, distinct)

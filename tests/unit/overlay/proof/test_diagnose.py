@@ -237,6 +237,11 @@ def test_in_a_tunnel_nobody_is_told_to_open_the_ports_of_the_overlay(under):
     )
 
 
+def test_entries_that_the_other_direction_lacks_follow_from_the_tunnel():
+    pairs = [pair("a", "b", red=DEAD, under=("udp-4789",)), pair("b", "a", red=DEAD, under=())]
+    assert [cause.rule for cause in of(pairs, tunnel=51820, rows={("b", "a"): ""})] == ["tunnel-path"]
+
+
 def test_every_rule_has_a_pattern():
     assert {"tunnel-path", *(rule for rule, *_ in PATTERNS)} == {rule.name for rule in RULES}
     assert [rule.name for rule in RULES if rule.warns] == ["loss"]
