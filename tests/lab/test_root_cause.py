@@ -88,7 +88,11 @@ def test_a_firewall_between_the_hosts_is_not_taken_for_a_closed_overlay(encrypte
     assert [(cause["rule"], cause["where"]) for cause in proof["diagnosis"]] == [("tunnel-path", "to host3")]
     said = [ran, report(bed, "preflight")[1], bed.fab("doctor")]
     said.append(report(bed, "trace", ANCHOR.format("host1"), ANCHOR.format("host3"))[1])
-    assert [fix for ran in said for fix in re.findall(r"(?m)^ *fix\b.*(?:4789|7946|2377).*", ran.out)] == []
+    assert [
+        fix
+        for ran in said
+        for fix in re.findall(r"(?m)^ *fix\b.*\b(?:open|pass)\b.*(?:4789|7946|2377).*", ran.out)
+    ] == []
     bed.do("host3", f"iptables -D {rule}")
     bed.prove(GREEN, 180)
 

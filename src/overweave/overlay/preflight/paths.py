@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import cache
 
 from overweave.core.findings import Finding, error, note, warning
@@ -95,7 +96,10 @@ def paths(facts: FleetFacts) -> list[Finding]:
         for d in nothing
         if all((*d, port) in dropped_by_rules() for port in vital & {frames, *pairs.paths[d].ports})
     }
-    findings = [_no_path(facts, pairs, group, frames) for group in groups(nothing - without, pairs.paths)]
+    findings = [
+        _in_tunnel(fleet, _no_path(facts, pairs, group, frames))
+        for group in groups(nothing - without, pairs.paths)
+    ]
     rest = {d: path for d, path in pairs.paths.items() if d not in nothing}
     # Without a way back, no connection works and no program's answer arrives.
     there_and_back = {d: path for d, path in rest.items() if d[::-1] not in nothing}
@@ -115,7 +119,8 @@ def paths(facts: FleetFacts) -> list[Finding]:
         ]
         findings.extend(_left_a_swarm(name, port, matters) for name in stuck)
         dead = [d for d in dead if d[1] not in stuck]
-        findings.extend(_blocked(pairs, group, port, matters, frames) for group in groups(dead, known))
+        blocked = (_blocked(pairs, group, port, matters, frames) for group in groups(dead, known))
+        findings.extend(_in_tunnel(fleet, finding) for finding in blocked)
 
     of(frames, f"names resolve and nothing answers ({GOSSIP_ISSUES})")
     spare: dict[Direction, list[Port]] = {}
@@ -128,6 +133,14 @@ def paths(facts: FleetFacts) -> list[Finding]:
     if spare:
         findings.append(_closed_but_unneeded(fleet, spare))
     return findings
+
+
+def _in_tunnel(fleet: Fleet, finding: Finding) -> Finding:
+    """What is between the hosts sees only the tunnel's port, and the others must stay closed there."""
+    if not fleet.tunnel:
+        return finding
+    fix = f"let UDP {fleet.tunnel.port} pass between the hosts: see the firewalls and routers between them"
+    return replace(finding, fix=fix)
 
 
 def _listens_for_a_swarm(facts: FleetFacts, name: str, port: Port) -> bool:
