@@ -98,17 +98,19 @@ def test_a_firewall_between_the_hosts_is_not_taken_for_a_closed_overlay(encrypte
 
 
 @pytest.mark.long
-def test_a_route_that_covers_the_peers(encrypted):
-    bed = encrypted
-    bed.do(
-        "host2",
-        "ip tuntap add vpn0 mode tun; ip link set vpn0 up; ip addr add 100.64.0.12/32 dev vpn0\n"
-        f"ip rule add pref 5270 lookup 52; ip route add 10.95.{SLOT}.8/29 dev vpn0 table 52",
-    )
-    cause = common_cause(bed, "host2", "host1")
-    assert "by vpn0 (table 52), not by eth0" in cause["seen"]
-    bed.do("host2", re.findall("`(.*?)`", cause["fix"])[0])
-    bed.prove(GREEN, 180)
+def test_a_route_that_covers_the_peers(tmp_path):
+    lab = fresh(f"rr{SLOT}", hosts=3, subnet=f"10.95.{50 + SLOT}.0/24", engines=["28"])
+    with bed_of(lab, tmp_path) as bed:
+        bed.deploy().ok()
+        bed.do(
+            "host2",
+            "ip tuntap add vpn0 mode tun; ip link set vpn0 up; ip addr add 100.64.0.12/32 dev vpn0\n"
+            f"ip rule add pref 5270 lookup 52; ip route add 10.95.{50 + SLOT}.8/29 dev vpn0 table 52",
+        )
+        cause = common_cause(bed, "host2", "host1")
+        assert "by vpn0 (table 52), not by eth0" in cause["seen"]
+        bed.do("host2", re.findall("`(.*?)`", cause["fix"])[0])
+        bed.prove(GREEN, 180)
 
 
 @pytest.mark.long
