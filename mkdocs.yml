@@ -19,20 +19,20 @@ nav:
   - Run containers on it: containers.md
   - How it works:
       - The way of a packet: concepts/packet.md
-      - Gossip and store: concepts/gossip-and-store.md
+      - Gossip and store: cluster-store/gossip-and-store.md
       - What a proof is: concepts/proof.md
       - What happens at boot: concepts/boot.md
   - Learn by trying:
-      - A lab on this machine: lab.md
-      - Virtual machines by Vagrant: vagrant.md
+      - A lab on this machine: contributing/lab.md
+      - Virtual machines by Vagrant: contributing/vagrant.md
       - The classic scenarios: scenarios/README.md
       - The default bridge: scenarios/default-bridge.md
       - A bridge of your own: scenarios/user-defined-bridge.md
       - Two bridges: scenarios/two-bridges.md
       - A published port: scenarios/published-port.md
       - Host, container, none: scenarios/host-container-none.md
-      - An overlay by Consul: scenarios/overlay-by-consul.md
-      - An overlay by etcd: scenarios/overlay-by-etcd.md
+      - An overlay by Consul: cluster-store/overlay-by-consul.md
+      - An overlay by etcd: cluster-store/overlay-by-etcd.md
       - An overlay by Swarm: scenarios/overlay-by-swarm.md
       - The wire, by macvlan: scenarios/macvlan.md
   - By symptom: troubleshooting.md
@@ -48,15 +48,15 @@ nav:
       - Inventories, made for you or there already: inventories.md
       - Hosts come and go: hosts.md
       - Large fleets: growth.md
-      - The store: store.md
-      - Back up and restore the store: backup.md
-      - When the store has lost its data: data-lost.md
-      - A store in etcd: etcd.md
+      - The store: cluster-store/store.md
+      - Back up and restore the store: cluster-store/backup.md
+      - When the store has lost its data: cluster-store/data-lost.md
+      - A store in etcd: cluster-store/etcd.md
       - What carries an overlay: backends.md
       - The overlay of a swarm: swarm.md
       - Versions of Docker with known faults: advisories.md
       - An encrypted overlay between any hosts: tunnel.md
-      - From a cluster store to a swarm: migrate.md
+      - From a cluster store to a swarm: cluster-store/migrate.md
   - Before you choose it:
       - Is this the right tool?: compare.md
       - What it needs and changes on a host: on-the-hosts.md
@@ -64,12 +64,11 @@ nav:
   - Reference:
       - The inventory, key by key: reference/inventory.md
       - All tasks: reference/tasks.md
-      - Tasks by engine: reference/engines.md
+      - Tasks by engine: contributing/engines.md
       - Exit codes: reference/exit-codes.md
       - Reports: reference/reports.md
       - Measurements: reference/measurements.md
   - Inside:
-      - Architecture: architecture.md
-      - Add a check, a rule, a backend, a store: extend.md
-not_in_nav: |
-  /decisions/
+      - Architecture: contributing/architecture.md
+      - Add a check, a rule, a backend, a store: contributing/extend.md
+      - Decisions: contributing/decisions.md

@@ -47,7 +47,7 @@ underlay:                     # encrypts everything between the hosts; `underlay
   subnet: 10.213.0.0/24       # of the hosts' addresses in the tunnel; default: a range that is free on all hosts
 
 store:
-  kind: consul                # or etcd: docs/etcd.md; default: what all engines can have
+  kind: consul                # or etcd: docs/cluster-store/etcd.md; default: what all engines can have
   image: hashicorp/consul:1.15.4
   port: 8500                  # HTTP, on loopback alone; HTTPS has the next one, 8501
   tls: false                  # true: an engine uses HTTPS to its own host's agent, too; to another host it
@@ -55,10 +55,10 @@ store:
   servers: 3                  # 1, 3 or 5; default: 1 for two hosts, 3 for up to nine, 5 for more. With 3 or 5,
                               # every other host runs an agent, and engines use the one of their own host
   # run_as: service           # the hosts' own `consul` in a unit of systemd, in place of a container of `image`
-  # external: 10.0.5.20:8500  # a Consul that somebody else runs, instead of all the rest here: docs/store.md
+  # external: 10.0.5.20:8500  # a Consul that somebody else runs, instead of all the rest here: docs/cluster-store/store.md
   options:                    # merged into Consul's configuration file
     log_level: warn
-  backup:                     # each host with a server of the store makes them by itself: docs/backup.md
+  backup:                     # each host with a server of the store makes them by itself: docs/cluster-store/backup.md
     every: daily              # 15m, 6h, daily, weekly, a systemd calendar expression, or never
     keep: 7
     folder: /var/backups/overweave

@@ -32,7 +32,7 @@ it to what `fab backends` says there. Seconds are those of the whole command, on
 """
 TAIL = """
 `zookeeper` and `macvlan` are no values of `backend:`. The first is refused as `store: kind:`
-([decision 0014](decisions/0014-etcd.md)); the second is a network of `fab apply-networks`
+([decision 0014](contributing/decisions.md)); the second is a network of `fab apply-networks`
 ([networks.md](networks.md)), which any engine has. `fab backends -H …` shows the same of your hosts, with the
 reason for each that can't.
 """

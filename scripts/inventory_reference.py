@@ -86,7 +86,7 @@ def table(section: Section) -> list[str]:
 
 def linked(text: str) -> str:
     """Pages that are named, as links from docs/reference/."""
-    return re.sub(r"\bdocs/([\w-]+\.md)", r"[\1](../\1)", text)
+    return re.sub(r"\bdocs/([\w/-]+\.md)", r"[\1](../\1)", text)
 
 
 def page(text: str) -> str:

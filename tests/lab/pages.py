@@ -1,4 +1,4 @@
-"""Pages whose commands are run: the `console` blocks of docs/scenarios, and how what they show is compared.
+"""Pages whose commands are run: the `console` blocks of the scenarios, and how what they show is compared.
 
 `host1$ …` is typed on that host, `$ …` on the machine that Overweave is on. The lines behind it are all that
 it says. A line `…` stands for any lines.
@@ -30,7 +30,13 @@ from overweave.lab.waiting import wait_for
 if TYPE_CHECKING:
     from tests.lab.bed import Bed
 
-FOLDER = Path(__file__).parents[2] / "docs/scenarios"
+DOCS = Path(__file__).parents[2] / "docs"
+INDEX = DOCS / "scenarios/README.md"
+SCENARIOS = {
+    path.stem: path
+    for path in (*DOCS.glob("scenarios/*.md"), *DOCS.glob("cluster-store/overlay-by-*.md"))
+    if path != INDEX
+}
 PAGES_NET = "10.96.0"
 """What the addresses of hosts begin with in the pages: those of the lab that `fab lab.up` makes by itself."""
 OF_PAGES = (0, 1, 11, 12, 13, 14, 64, 128, 255)
@@ -149,7 +155,7 @@ def _form(line: str) -> str:
 
 def walk(bed: Bed, name: str) -> None:
     """Do what a page has its reader do. It has to say what the page says."""
-    path = FOLDER / f"{name}.md"
+    path = SCENARIOS[name]
     lines = path.read_text().splitlines()
     net, _, _ = bed.lab.host("host1").address.rpartition(".")
     values = Values({f"{PAGES_NET}.{last}": f"{net}.{last}" for last in OF_PAGES})

@@ -84,7 +84,7 @@ def test_a_deployment_waits_for_what_engines_are_late_with(deployed):
 
 def test_what_must_not_be_reached_is_tried(deployed):
     """A container of another overlay; and, from an internal network, the hosts themselves."""
-    # The last container that leaves a network leaves a thread of the engine behind (0002-anchor.md).
+    # The last container that leaves a network leaves a thread of the engine behind.
     deployed.undo.append(deployed.make_clean)
     deployed.do(
         "host1",

@@ -1,4 +1,4 @@
-"""The tasks for a swarm on every engine. With OVERWEAVE_GOLDEN=write it writes docs/reference/engines.md."""
+"""The tasks for a swarm on every engine. OVERWEAVE_GOLDEN=write writes docs/contributing/engines.md."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.lab.bed import CHECKOUT, Bed
 from overweave.lab.waiting import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
-PAGE = CHECKOUT / "docs/reference/engines.md"
+PAGE = CHECKOUT / "docs/contributing/engines.md"
 ENGINES = {"20.10-consul": "20.10", "26": "26", "28": "28"}
 HEAD = """\
 # Tasks by engine
@@ -20,7 +20,7 @@ HEAD = """\
 Each column is one swarm of three lab hosts, on which these commands ran in this order. "ok" is exit code 0.
 `scripts/test --long tests/lab/test_swarm_tasks.py` runs them, and compares the outcome with this page.
 [Other backends](../backends.md) have a table of their own. `prove-services` needs a kernel with IPVS, and
-runs on [virtual machines](../vagrant.md).
+runs on [virtual machines](vagrant.md).
 
 """
 

@@ -19,7 +19,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def test_the_architecture_page_names_every_folder_of_the_package():
-    page = (ROOT / "docs/architecture.md").read_text()
+    page = (ROOT / "docs/contributing/architecture.md").read_text()
     package = ROOT / "src/overweave"
     layout = page[page.index("    src/overweave/") : page.index("    playbooks/")]
     named = set(re.findall(r"^      ([a-z]+)/ ", layout, re.MULTILINE))

@@ -1,4 +1,4 @@
-"""What docs/extend.md shows works as it is written there: its code is run, and so are the tests in it."""
+"""The code of docs/contributing/extend.md works as written: it is run, and so are the tests in it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from overweave.overlay.proof.rules import RULES, Rule
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs/extend.md").read_text()
+PAGE = (ROOT / "docs/contributing/extend.md").read_text()
 BLOCKS = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
 
 
@@ -19,7 +19,7 @@ def written():
     """All names that the page's code makes, in its order."""
     names = {}
     for block in BLOCKS:
-        exec(compile(block, "docs/extend.md", "exec"), names)
+        exec(compile(block, "docs/contributing/extend.md", "exec"), names)
     return names
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 import pytest
-from tests.lab.pages import FOLDER, Step, Values, steps
+from tests.lab.pages import DOCS, INDEX, SCENARIOS, Step, Values, steps
 
 PAGE = """\
 Words, and $ no command.
@@ -93,8 +93,8 @@ def test_a_value_is_what_it_was_at_first_also_in_commands_and_one_that_did_not_a
 
 
 def test_every_page_is_run_by_a_test_and_listed():
-    pages = {path.stem for path in FOLDER.glob("*.md")} - {"README"}
-    run = "".join(path.read_text() for path in (FOLDER.parents[1] / "tests/lab").glob("test_*.py"))
-    assert {page for page in pages if f'"{page}"' in run} == pages
-    assert set(re.findall(r"\((\S+)\.md\)", (FOLDER / "README.md").read_text())) == pages
-    assert all(steps((FOLDER / f"{page}.md").read_text()) for page in pages)
+    run = "".join(path.read_text() for path in (DOCS.parent / "tests/lab").glob("test_*.py"))
+    assert {page for page in SCENARIOS if f'"{page}"' in run} == set(SCENARIOS)
+    listed = {(INDEX.parent / link).resolve() for link in re.findall(r"\((\S+\.md)\)", INDEX.read_text())}
+    assert listed >= {path.resolve() for path in SCENARIOS.values()}
+    assert all(steps(path.read_text()) for path in SCENARIOS.values())

@@ -237,7 +237,7 @@ def refuse_without_consul(fleet: Fleet) -> None:
 def _no_consul() -> Refused:
     return Refused(
         "these hosts have their store in etcd, and this task needs one in Consul",
-        hint="`fab store-status` and `fab doctor` look at it; docs/etcd.md says what else works there",
+        hint="run `fab store-status` or `fab doctor`; docs/cluster-store/etcd.md lists the tasks for etcd",
     )
 
 

@@ -75,6 +75,6 @@ def test_the_first_line_of_each_phase_says_what_it_does(phases):
     [("cluster_store/deploy.py", cluster_store.PHASES), ("swarm_mode/deploy.py", swarm.PHASES)],
 )
 def test_the_architecture_lists_the_phases_in_their_order(file, phases):
-    page = (Path(__file__).parents[3] / "docs" / "architecture.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/contributing/architecture.md").read_text()
     listed = re.search(rf"^    {file} +(.+(?:\n {{8,}}.+)*)", page, re.MULTILINE)
     assert re.findall(r"\w+", listed[1]) == [phase.__name__ for phase in phases]

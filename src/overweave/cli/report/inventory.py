@@ -221,7 +221,7 @@ def _store_section(wanted: Fleet, settled: Fleet) -> Iterator[str]:
         return
     mark = "" if settled.in_swarm else f"{len(settled.servers)} of {len(settled.hosts)} hosts carry one"
     none = "a swarm has none; " if settled.in_swarm else ""
-    yield from _with_remark("# store:", f"{none}docs/store.md")
+    yield from _with_remark("# store:", f"{none}docs/cluster-store/store.md")
     yield from _with_remark(f"#   kind: {used.kind}", "what all engines can have")
     yield from _with_remark(f"#   image: {used.image}", "hosts without a registry: see `images`")
     yield from _with_remark(f"#   servers: {len(settled.servers) or 3}", mark)

@@ -1,7 +1,7 @@
 """Moves a running overlay into the tunnel and out of it, host by host. Pure.
 
 The engines keep their addresses, so nothing restarts and no quorum changes: only the way of their packets
-does. docs/decisions/0016-routes-into-the-tunnel.md says why.
+does. docs/contributing/decisions.md says why.
 """
 
 from __future__ import annotations

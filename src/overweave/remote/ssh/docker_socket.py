@@ -1,6 +1,6 @@
 """The command that connects to a host's engine: Overweave's relay, or the docker CLI if the host has no Perl.
 
-docs/decisions/0009-engine-socket.md says why.
+docs/contributing/decisions.md says why.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Runs commands through one program that stays on a host for the length of the connection.
 
 A session for each command takes three round trips and a login shell. This takes one for many commands:
-docs/decisions/0017-one-session-for-commands.md.
+docs/contributing/decisions.md.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ from .health import Server, Standing, counted, needed
 
 FILES = (WriteFile, WriteSecret, RemoveFile)
 RECOVER = "`fab store-recover-quorum --from HOST`"
-OF_ETCD = "see docs/etcd.md"
+OF_ETCD = "see docs/cluster-store/etcd.md"
 FEWEST = 2
 """Servers of a store with an agent on every host; a single server is run in another way."""
 

@@ -50,7 +50,7 @@ network:
 # underlay: wireguard         # not encrypted; this makes a tunnel between the hosts, with the whole overlay
                               # inside; docs/tunnel.md
 
-# store:                      # docs/store.md
+# store:                      # docs/cluster-store/store.md
 #   kind: consul              # what all engines can have
 #   image: hashicorp/consul:1.15.4 # hosts without a registry: see `images`
 #   servers: 1                # 1 of 2 hosts carry one
@@ -157,7 +157,7 @@ def test_what_hosts_can_not_have_is_told_at_each_and_what_auto_takes_of_it():
     assert (
         "auto takes swarm here: host1 has Docker 26.1.5, without a cluster store; NOT all hosts can" in told
     )
-    assert "a swarm has none; docs/store.md" in told
+    assert "a swarm has none; docs/cluster-store/store.md" in told
     site.boxes["host2"].running = site.boxes["host3"].installed = True
     _, text = made(site)
     assert text.count("    # manager: true           # a manager of the swarm: chosen by itself\n") == 3
