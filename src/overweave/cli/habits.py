@@ -7,6 +7,8 @@ from collections.abc import Collection, Sequence
 HELP = ("-h", "--help")
 SPEECH = ("-q", "--quiet", "-v", "--verbose", "--no-color")
 FILE = "--json"
+OF_SSH = ("-H", "-i", "-S")
+"""Fabric's own options. After a task that still needs an argument, Invoke would take them for it."""
 
 
 def help_topic(words: Sequence[str], tasks: Collection[str]) -> str | None:
@@ -20,12 +22,20 @@ def help_topic(words: Sequence[str], tasks: Collection[str]) -> str | None:
 
 
 def usual(words: Sequence[str], tasks: Collection[str]) -> list[str]:
-    """Lets ``--json`` without a file mean standard output, and ``-q`` stand before the task."""
+    """Lets ``--json`` without a file mean standard output, ``-q`` stand before the task, and ``-H``
+    anywhere."""
     first = next((at for at, word in enumerate(words) if word in tasks), 0)
     early = [word for word in words[:first] if word in SPEECH]
     late = [word for word in words[:first] if word not in SPEECH]
     ordered = [*late, *words[first : first + 1], *early, *words[first + 1 :]]
-    return [
-        f"{FILE}=-" if word == FILE and (after is None or (after.startswith("-") and after != "-")) else word
-        for word, after in zip(ordered, [*ordered[1:], None], strict=False)
-    ]
+    first_words: list[str] = []
+    rest: list[str] = []
+    pairs = iter(zip(ordered, [*ordered[1:], None], strict=False))
+    for word, after in pairs:
+        if word in OF_SSH and after is not None:
+            first_words += (word, next(pairs)[0])
+        elif word == FILE and (after is None or (after.startswith("-") and after != "-")):
+            rest.append(f"{FILE}=-")
+        else:
+            rest.append(word)
+    return first_words + rest
