@@ -119,6 +119,19 @@ def test_a_healthy_way_between_two_hosts_and_the_packet_at_each_hop(shop):
     )
 
 
+def test_an_alias_and_a_port(shop):
+    image = shop.wanted()["images"]["probe"]
+    shop.undo.append(lambda: shop.do("host3", "docker rm -f shop-api-1"))
+    options = "--name shop-api-1 --network overweave --network-alias api"
+    shop.do("host3", f"docker run -d {options} {image} httpd -f -p 8080")
+    shop.fab("repair", "--yes").ok()
+    found = traced(shop, "web", "api", "--port", "8080", status=0)
+    assert hops(found["there"])[-1] == ("host3", "container", "shop-api-1")
+    ran = shop.fab("trace", "web", "api", "--port", "5432")
+    assert ran.status == 1
+    assert "8080" in ran.out, "it names the port at which something listens"
+
+
 def test_each_fault_is_at_its_hop_and_its_remedy_mends_it(shop):
     mac = {n: inspect(shop, h, n)["MacAddress"] for h, n in (("host1", "web"), ("host2", "db"))}
     address = inspect(shop, "host2", "db")["IPAddress"]

@@ -99,6 +99,12 @@ def test_hosts_behind_routers_come_back_get_new_keys_and_lose_their_relay(engine
         ends = (f"overweave-anchor-overweave-host{number}" for number in (4, 5))
         assert "through host1" in bed.fab("trace", *ends).ok().out
         if engine == "28":
+            bed.do(
+                "host1", "iptables -D FORWARD -i overweave0 -o overweave0 -j ACCEPT; iptables -P FORWARD DROP"
+            )
+            assert "host1: it relays for other hosts, but" in bed.fab("doctor").out
+            bed.fab("repair", "--yes").ok()
+            bed.prove("20 of 20 directed pairs green", 120)
             ran = bed.fab("remove-host", "host1", "--yes").ok()
             assert "host4 and host5 go through host2" in ran.out
             assert "12 of 12 directed pairs green" in ran.out
