@@ -86,8 +86,14 @@ def test_a_firewall_between_the_hosts_is_not_taken_for_a_closed_overlay(encrypte
     bed.do("host3", f"iptables -I {rule}")
     proof, ran = report(bed, "validate-overlay")
     assert [(cause["rule"], cause["where"]) for cause in proof["diagnosis"]] == [("tunnel-path", "to host3")]
-    said = [ran, report(bed, "preflight")[1], bed.fab("doctor")]
-    said.append(report(bed, "trace", ANCHOR.format("host1"), ANCHOR.format("host3"))[1])
+    wait_for(lambda: "Down" in bed.do("host1", "docker node ls"), 60, "the managers miss host3")
+    trace, traced = report(bed, "trace", ANCHOR.format("host1"), ANCHOR.format("host3"))
+    checkup, examined = report(bed, "doctor")
+    errors = [finding for finding in checkup["findings"] if finding["severity"] == "error"]
+    # After three minutes, the hosts' own records of handshakes show it.
+    assert {error["check"] for error in (trace["cause"], *errors)} <= {"pairs.path", "tunnel.handshake"}
+    assert "ip neigh" not in traced.out
+    said = [ran, report(bed, "preflight")[1], examined, traced]
     assert [
         fix
         for ran in said

@@ -45,8 +45,8 @@ def doctor(
 
     Finds a split gossip, engines that the store does not know, stale endpoints, addresses that two containers
     have, rows that are missing or lead to another host, and vxlan devices that a killed engine left. Changes
-    nothing and sends no packets: `fab validate-overlay` and `fab preflight` find what drops them between
-    hosts. Exit code 1 if something is wrong; `fab repair` fixes what has a known cause.
+    nothing, and probes the paths between hosts only if they have lost each other: `fab validate-overlay`
+    tests every pair. Exit code 1 if something is wrong; `fab repair` fixes what has a known cause.
 
     Example: fab doctor -H host1,host2
     """

@@ -94,6 +94,13 @@ def breaks(finding: Finding) -> Outage:
     return BREAKS.get(finding.check, _NONE) if finding.breaks is None else finding.breaks
 
 
+def loses_peers(finding: Finding) -> bool:
+    """Whether this is an error of the control plane that a dead path between hosts would explain."""
+    if finding.severity is not Severity.ERROR or layer_of(finding.check) is not Layer.CONTROL:
+        return False
+    return bool(_follows(finding) & (Outage.CONTROL | Outage.PATH))
+
+
 def cause_of(
     outage: Outage, hosts: Sequence[str], causes: Iterable[Finding], relays: Relays = NO_RELAYS
 ) -> Finding | None:
@@ -111,6 +118,9 @@ def cause_of(
         if Outage.RELAY in breaks(cause):
             continue
         if own in hosts and (not others or len(hosts) == 1 or {*hosts, *between}.intersection(others)):
+            return cause
+        # A dead path is the fault of neither end, so it also explains what only the other end shows.
+        if len(hosts) == 1 and hosts[0] in others and cause.check == "tunnel.handshake":
             return cause
     return None
 

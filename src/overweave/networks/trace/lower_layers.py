@@ -8,7 +8,7 @@ from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Outage
 from overweave.core.parallel import each
 from overweave.overlay.backend import settle_backend
-from overweave.overlay.doctor.lower_layers import HANGS, outages
+from overweave.overlay.doctor.lower_layers import HANGS, dead_paths, outages
 from overweave.overlay.layers import cause_of
 from overweave.overlay.look import look
 from overweave.overlay.session import Session
@@ -41,6 +41,8 @@ def with_cause(session: Session, trace: Trace) -> Trace:
     if trace.broken and trace.broken.kind in ENTRIES:
         outage |= Outage.CONTROL
     cause = cause_of(outage, hosts, outages(session, facts, [(hosts[0], hosts[-1])]), relays_of(facts))
+    if cause is None and dead:
+        cause = cause_of(outage, hosts, dead_paths(session, facts), relays_of(facts))
     if cause is None:
         return trace
     there, back = (

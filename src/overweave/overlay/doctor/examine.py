@@ -13,7 +13,7 @@ from overweave.core.protocols import Clock
 from overweave.core.waiting import wait_until
 from overweave.overlay.addresses import addresses
 from overweave.overlay.dead_engine import last_words
-from overweave.overlay.layers import NO_RELAYS, Relays
+from overweave.overlay.layers import NO_RELAYS, Relays, loses_peers
 from overweave.overlay.look import look
 from overweave.overlay.look_closer import look_at_machines
 from overweave.overlay.session import Session
@@ -30,7 +30,7 @@ from overweave.remote.facts.swarm.records import Own
 from .aliases import gather_aliases
 from .checks import faults
 from .fault import Checkup, Fault, folded
-from .lower_layers import of_hanging_hosts
+from .lower_layers import dead_paths, of_hanging_hosts
 from .places import doubtful
 
 
@@ -58,6 +58,8 @@ def examine(session: Session) -> tuple[Checkup, Live]:
     found = lasting(first_look, again, session.clock, relays)
     more = of_hanging_hosts(session, live.facts, besides=(fault.finding for fault in found))
     found = folded((*found, *map(Fault, more)), relays)
+    if any(loses_peers(fault.finding) for fault in found):
+        found = folded((*found, *map(Fault, dead_paths(session, live.facts))), relays)
     return Checkup(session.fleet.names, found, session.clock.monotonic() - started), live
 
 

@@ -1,6 +1,6 @@
 """Faults of routes, firewalls and the tunnel that cut hosts off.
 
-Doctor, the proof and trace all take them from here, so they name the same cause. No engine has to answer.
+The proof and trace run doctor's own checks here, so all name the same cause. No engine has to answer.
 """
 
 from __future__ import annotations
@@ -12,11 +12,14 @@ from dataclasses import replace
 from overweave.core.errors import EngineSilent, Refused, refuse
 from overweave.core.findings import Finding, Outage
 from overweave.core.parallel import each
+from overweave.overlay.addresses import addresses
 from overweave.overlay.layers import breaks, cause_of, folded
 from overweave.overlay.look import look
-from overweave.overlay.look_closer import look_at_machines
-from overweave.overlay.preflight import firewall, routes
+from overweave.overlay.look_closer import look_at_machines, measure_paths
+from overweave.overlay.preflight import paths, routes
+from overweave.overlay.preflight.path_quality import wanted_mtu
 from overweave.overlay.session import Session
+from overweave.overlay.tunnel.move import unrouted
 from overweave.overlay.tunnel.relays import relays_of
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -25,6 +28,7 @@ from overweave.remote.facts.live import Live
 
 from .checks import OF_A_TUNNEL
 from .places import find
+from .standing import preflight_findings
 
 HANGS = Engine(False, "", False, "the engine hangs", (), frozenset(), frozenset(), (), hangs=True)
 
@@ -41,10 +45,23 @@ def outages(session: Session, facts: FleetFacts, red: Collection[tuple[str, str]
         more = each(session.hanging, lambda name: look_at_host(hosts[name], HANGS), cancel=session.cancel)
         facts = replace(facts, fleet=fleet, hosts={**facts.hosts, **more.all()})
     facts = replace(facts, machines=look_at_machines(session, facts))
-    found = [*routes.findings(facts, red), *firewall.rules(facts), *firewall.tunnel_port(facts)]
     live = Live(facts, {}, None)
-    found += (fault.finding for check in OF_A_TUNNEL for fault in check(live, find(live)))
-    return folded(filter(breaks, found), relays_of(facts))
+    checks = (preflight_findings, *OF_A_TUNNEL)
+    found = [
+        *routes.findings(facts, red),
+        *(one.finding for check in checks for one in check(live, find(live))),
+    ]
+    return folded(filter(breaks, dict.fromkeys(found)), relays_of(facts))
+
+
+def dead_paths(session: Session, facts: FleetFacts) -> list[Finding]:
+    """Preflight's errors for hosts between which nothing arrives. No fact of a host shows a firewall or a
+    router between them, so this sends packets."""
+    if addresses(facts)[1] or (facts.fleet.tunnel and unrouted(facts)):
+        return []
+    session.progress("", "measuring the paths between the hosts")
+    facts = replace(facts, pairs=measure_paths(session, facts, mtu=wanted_mtu(facts)))
+    return [finding for finding in paths.paths(facts) if breaks(finding)]
 
 
 def of_hanging_hosts(session: Session, facts: FleetFacts, *, besides: Iterable[Finding]) -> list[Finding]:

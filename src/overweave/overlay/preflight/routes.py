@@ -77,6 +77,9 @@ def _peer(
     """``translated``: NAT may set a wrong source right."""
     flow, taken, routing = detour.flow, detour.taken, facts.machines[host].routing
     to, cut_off = some(detour.addresses), f"it is cut off from {some(peers)}"
+    if flow.traffic is Traffic.WIREGUARD and not is_red:
+        # wireguard-go keeps sending by the interface where a peer's packets arrived.
+        cut_off += ", at the latest when its tunnel starts again"
     if taken.failure:
         seen = f"{host} has no route to {to}{_failure(detour)}"
         return error("route.peer", seen, matters=cut_off, fix=_remedy(routing, detour), host=host)
