@@ -75,7 +75,9 @@ _STOPS_RELAYING = """\
 PATH=$PATH:/usr/sbin:/sbin
 grep -qx relays=yes "$1/interface.conf" || exit 0
 grep -qx 1 /proc/sys/net/ipv4/ip_forward || echo "net.ipv4.ip_forward is 0"
-iptables -w 10 -C FORWARD -i "$2" -o "$2" -j ACCEPT 2> /dev/null || echo "iptables lacks its rule in FORWARD"
+# iptables 1.8.7 prints the rule that it finds.
+iptables -w 10 -C FORWARD -i "$2" -o "$2" -j ACCEPT > /dev/null 2>&1 ||
+  echo "iptables lacks its rule in FORWARD"
 """
 QUERIES = (
     query_script(_TOOLS, *MANAGERS),
