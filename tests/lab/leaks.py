@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+from overweave.lab.waiting import wait_for
+
 FOLDER = "/etc/overweave/tunnel"
 TUNNEL = "overweave-tunnel"
 # A VPN's default route. It leads to another lab host, which is all the outside that there is.
@@ -41,6 +43,7 @@ until grep -qs listening /tmp/captured; do sleep 0.05; done
   flock 9
   {broken}
   docker exec {container} ping -c 2 -i 0.2 -W 1 $inner || :
+  for ns in /var/run/docker/netns/1-*; do nsenter --net=$ns ip neighbour; done > /tmp/neighbours || :
   timeout 0.5 bash -c ": > /dev/tcp/$peer/7946" || :
   # The capture has all that was before this packet.
   bash -c "echo > /dev/udp/$router/9"
@@ -52,7 +55,7 @@ until grep -qs listening /tmp/captured; do sleep 0.05; done
   ip route delete default
   nft delete table ip vpn || :
 ) 8> /run/overweave-routes.write 9> {lock} > /dev/null 2>&1
-cat /tmp/captured
+cat /tmp/captured /tmp/neighbours
 """
 
 
@@ -78,16 +81,26 @@ def ping(bed):
 
 def leaked(bed, broken, *, guarded=True):
     """The overlay's packets that left host2 in clear while it was broken. Afterwards it works again."""
-    if not guarded:
-        bed.do("host2", f"sh {FOLDER}/guard.sh down")
+    inner = inner_address(bed, "host1")
     script = TRY.format(
         peer=address_of(bed, "host1"),
         router=bed.lab.host("host3").address,
-        inner=inner_address(bed, "host1"),
+        inner=inner,
         container=anchor("host2"),
         broken=broken,
         lock="/run/overweave-guard/lock" if guarded else "/dev/null",
     )
-    captured = bed.do("host2", script)
-    bed.do("host2", f"systemctl reload {TUNNEL}; {ping(bed)}")
+    captured = ""
+
+    def sent():
+        """An engine that the last break has cut off may drop its neighbour entries late, and then sends
+        no VXLAN at all."""
+        nonlocal captured
+        if not guarded:
+            bed.do("host2", f"sh {FOLDER}/guard.sh down")
+        captured += (now := bed.do("host2", script))
+        bed.do("host2", f"systemctl reload {TUNNEL}; {ping(bed)}")
+        return f"{inner} dev vxlan0 lladdr" in now
+
+    wait_for(sent, 120, "host2 knows host1's container while it is broken")
     return re.findall(r"(?m)^.* > [\d.]+\.(?:4789|7946|2377): .*|^.*\.(?:7946|2377) > .*", captured)
