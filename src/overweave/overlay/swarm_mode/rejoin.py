@@ -13,6 +13,7 @@ from overweave.core.errors import Refused, refuse
 from overweave.core.ip import with_port
 from overweave.overlay import address_unit, anchor, boot_unit
 from overweave.overlay.addresses import addresses
+from overweave.overlay.images import provide_images
 from overweave.overlay.phases import make_plan_of
 from overweave.overlay.preflight import swarm_nodes
 from overweave.overlay.tunnel.move import update_routes
@@ -53,6 +54,7 @@ def rejoin(facts: FleetFacts, name: str, note: Rejoin, why: str = WHY) -> Plan:
     if (owner := hosts_by_node(facts).get(note.node, name)) != name:
         raise Refused(f"{REJOIN} is about the node of {owner}", host=name, hint="remove it, and try again")
     phases = (
+        pull_images,
         write_note,
         hand_over,
         leave,
@@ -170,6 +172,11 @@ class Turn:
 
     def node(self, id_: str) -> Node | None:
         return self.facts.swarm.nodes.get(id_) if self.facts.swarm else None
+
+
+def pull_images(turn: Turn) -> Stage:
+    """Get the anchor's image while nothing has changed. A host that was never deployed lacks it."""
+    return Stage("images", tuple(provide_images(turn.facts.fleet, turn.host)))
 
 
 def write_note(turn: Turn) -> Stage:

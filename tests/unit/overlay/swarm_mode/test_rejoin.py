@@ -90,3 +90,12 @@ def test_a_note_never_removes_the_node_of_another_host():
     facts = moved("host2", 3)
     with pytest.raises(Refused, match="is about the node of host1"):
         rejoin(facts, "host2", make_note(facts, "host1", {}))
+
+
+def test_a_host_without_the_anchors_image_gets_it_before_it_leaves():
+    facts = moved("host2", 1)
+    host = facts.hosts["host2"]
+    bare = replace(host, engine=replace(host.engine, images=frozenset()))
+    facts = replace(facts, hosts={**facts.hosts, "host2": bare})
+    first = rejoin(facts, "host2", make_note(facts, "host2", {})).steps[0]
+    assert (type(first).__name__, first.image) == ("ProvideImage", facts.fleet.images.probe)
