@@ -14,61 +14,59 @@ validation:
   unrecognized_links: warn
   anchors: warn
 nav:
-  - Map: index.md
-  - Sixty seconds: start.md
-  - Run containers on it: containers.md
-  - How it works:
-      - The way of a packet: concepts/packet.md
-      - Gossip and store: cluster-store/gossip-and-store.md
-      - What a proof is: concepts/proof.md
-      - What happens at boot: concepts/boot.md
-  - Learn by trying:
-      - A lab on this machine: contributing/lab.md
-      - Virtual machines by Vagrant: contributing/vagrant.md
-      - The classic scenarios: scenarios/README.md
-      - The default bridge: scenarios/default-bridge.md
-      - A bridge of your own: scenarios/user-defined-bridge.md
-      - Two bridges: scenarios/two-bridges.md
-      - A published port: scenarios/published-port.md
-      - Host, container, none: scenarios/host-container-none.md
-      - An overlay by Consul: cluster-store/overlay-by-consul.md
-      - An overlay by etcd: cluster-store/overlay-by-etcd.md
-      - An overlay by Swarm: scenarios/overlay-by-swarm.md
-      - The wire, by macvlan: scenarios/macvlan.md
-  - By symptom: troubleshooting.md
-  - Playbooks, for what has to be done: playbooks.md
-  - Networks in use:
-      - What is wrong: doctor.md
-      - Why a pair is red: diagnosis.md
-      - Services of a swarm: services.md
-      - A packet, hop by hop: trace.md
-      - All networks of a fleet: networks.md
-      - How fast it is, and tuning: bench.md
-  - Fleet and store:
-      - Inventories, made for you or there already: inventories.md
-      - Hosts come and go: hosts.md
-      - Large fleets: growth.md
-      - The store: cluster-store/store.md
-      - Back up and restore the store: cluster-store/backup.md
-      - When the store has lost its data: cluster-store/data-lost.md
-      - A store in etcd: cluster-store/etcd.md
-      - What carries an overlay: backends.md
-      - The overlay of a swarm: swarm.md
-      - Versions of Docker with known faults: advisories.md
-      - An encrypted overlay between any hosts: tunnel.md
-      - From a cluster store to a swarm: cluster-store/migrate.md
-  - Before you choose it:
-      - Is this the right tool?: compare.md
-      - What it needs and changes on a host: on-the-hosts.md
-      - Security: security.md
+  - Home: index.md
+  - Decide:
+      - compare.md
+      - on-the-hosts.md
+      - security.md
+  - Deploy:
+      - start.md
+      - containers.md
+      - inventories.md
+      - backends.md
+  - Operate:
+      - hosts.md
+      - swarm.md
+      - tunnel.md
+      - networks.md
+      - monitoring.md
+      - bench.md
+      - playbooks.md
+  - Fix:
+      - troubleshooting.md
+      - doctor.md
+      - diagnosis.md
+      - trace.md
+      - services.md
+      - advisories.md
+  - Learn:
+      - concepts.md
+      - glossary.md
+      - scenarios/README.md
+      - scenarios/default-bridge.md
+      - scenarios/user-defined-bridge.md
+      - scenarios/two-bridges.md
+      - scenarios/published-port.md
+      - scenarios/host-container-none.md
+      - scenarios/overlay-by-swarm.md
+      - scenarios/macvlan.md
   - Reference:
-      - The inventory, key by key: reference/inventory.md
-      - All tasks: reference/tasks.md
-      - Tasks by engine: contributing/engines.md
-      - Exit codes: reference/exit-codes.md
-      - Reports: reference/reports.md
-      - Measurements: reference/measurements.md
-  - Inside:
-      - Architecture: contributing/architecture.md
-      - Add a check, a rule, a backend, a store: contributing/extend.md
-      - Decisions: contributing/decisions.md
+      - reference/tasks.md
+      - reference/inventory.md
+      - reference/exit-codes.md
+      - reference/reports.md
+      - reference/measurements.md
+  - Docker up to 20.10:
+      - cluster-store/README.md
+      - cluster-store/store.md
+      - cluster-store/etcd.md
+      - cluster-store/backup.md
+      - cluster-store/migrate.md
+      - cluster-store/playbooks.md
+      - cluster-store/overlay-by-consul.md
+      - cluster-store/overlay-by-etcd.md
+  - Contribute:
+      - contributing/architecture.md
+      - contributing/extend.md
+      - contributing/lab.md
+      - contributing/decisions.md

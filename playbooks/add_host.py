@@ -1,22 +1,14 @@
 """
-Add a host to an overlay that is in use.
+Add a host to an overlay in use.
 
-When: a new machine is to run containers that talk to those on the other hosts.
+When: the new host is in the inventory.
 
-Before: add the host under `hosts:` in the inventory, or name all hosts with -H. You can log in to it by ssh,
-and its engine supports the backend of the others (`fab backends` tells). If its engine has to restart, the
-containers on it stop for a moment.
+What it does: proves the other hosts, so that old faults are not blamed on the new one; adds it; runs
+`doctor`.
 
-What it does: proves the overlay between the other hosts, so that an old fault is not blamed on the new host;
-adds the host without touching an engine or a container of the others, and proves all pairs in both
-directions; runs `doctor` for what a proof does not show.
+Where it stops: at a red proof. A host that fails its health gate rolls back.
 
-Where it stops: if the other hosts are red, nothing was added: the cause is named, and `fab
-runbook.cannot-talk` or `fab repair` continues from there. If adding the host fails or its proof is red, its
-changes are undone, unless it had passed its health gate; the other hosts keep working. Run the same command
-again to continue.
-
-How to undo: `fab remove-host HOST` leaves the host as it was.
+How to undo: `overweave remove-host HOST`.
 """
 
 from overweave.cli import runbook

@@ -1,17 +1,13 @@
 """
-Back up the store into a file on this machine.
+Back up the store to this machine.
 
-When: before any change to the store or its hosts, and from time to time. Hosts with a server of the store
-back it up every day by themselves (`fab store-backups`), but onto their own disks.
+When: before changing the store or its hosts.
 
-What it does: checks that the store is complete, because a damaged store would be backed up with its damage;
-writes a snapshot with verified checksums and a list of its networks into FILE. Nothing changes, and no
-container notices. The file holds all tokens of the store. Only its owner can read it: keep it that way.
+What it does: checks the store, then saves a verified backup, which contains its tokens.
 
-Where it stops: if the store is not complete, nothing was written, and `fab store-status` says why. Add
-`--from-step save` to back it up as it is. If FILE exists, choose another name.
+Where it stops: if FILE exists, or the store is unhealthy; `--from-step save` saves it anyway.
 
-How to undo: nothing to undo. `fab runbook.restore-store FILE` restores the backup.
+How to undo: nothing to undo.
 """
 
 from overweave.cli import runbook

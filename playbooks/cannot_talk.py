@@ -1,20 +1,13 @@
 """
-Containers on two hosts can't talk to each other: find the broken hop, repair it, and prove it.
+Find and repair the broken hop between two containers.
 
-When: a container does not reach another one by name or address, and both are running.
+When: one running container does not reach another.
 
-Before: find their names with `docker ps` on their hosts. If a name exists twice, write HOST:NAME.
+What it does: traces, repairs, proves all pairs, and traces again.
 
-What it does: follows a packet between the two containers, hop by hop, and marks the first broken hop with its
-remedy; repairs what has a known cause, the least intrusive first, and asks before anything restarts; proves
-all pairs of hosts, on the overlay and, where that is red, on the network below it; follows the packet again.
+Where it stops: at a red proof or a broken hop, which you fix by hand.
 
-Where it stops: if the proof is red, the cause is named. Most often a firewall or a cloud's rule drops UDP
-4789 or 7946 between two hosts (`fab preflight` names the rule). If the packet still does not arrive, the
-marked hop shows whether the container's own address, route or firewall is at fault. Fix that by hand, and run
-the same command again.
-
-How to undo: nothing to undo: only what was wrong at every check is repaired. `fab audit` shows what was done.
+How to undo: nothing to undo; `overweave audit` lists the repairs.
 """
 
 import contextlib

@@ -1,23 +1,16 @@
 """
-Give the overlay another subnet, or another MTU.
+Change the overlay's subnet or MTU.
 
-When: its subnet overlaps an existing route or network, it has too few addresses, or full-size packets don't
-pass (`fab validate-overlay` blames the MTU).
+When: the subnet overlaps or is full, or full-size packets fail.
 
-Before: an engine can't change an existing network, so it is removed and made again. Disconnect all your
-containers from it on every host (`docker network disconnect overweave CONTAINER`), and note which they were.
-Write the new `subnet` or `mtu` under `network:` in the inventory, or give `--subnet` or `--mtu` here. The MTU
-is that of the UNDERLAY; containers get 50 less.
+Before: disconnect your containers, and reconnect them afterwards; they get new addresses. The MTU is the
+underlay's.
 
-What it does: runs `preflight` with the new values, which refuses a subnet that overlaps anything; shows the
-plan and asks; removes the network and the anchors on it, makes both again, and proves all pairs; runs
-`doctor` for leftovers of the old network. No engine restarts.
+What it does: runs `preflight`, recreates and proves the network, and runs `doctor`. No engine restarts.
 
-Where it stops: if containers are on the network, nothing was changed, and they are named. If it fails or is
-interrupted later, run the same command again. At the end, connect the containers again (`docker network
-connect overweave CONTAINER`): they get new addresses.
+Where it stops: if containers are still attached.
 
-How to undo: the same with the old values.
+How to undo: run it with the old values.
 """
 
 from overweave.cli import runbook

@@ -1,18 +1,13 @@
 """
-Deploy the overlay, then prove it once more with new containers.
+Deploy, then prove again with new containers.
 
-When: the first deployment on new hosts, or after anything that may have changed them.
+When: hosts are new, or may have changed.
 
-Before: `fab init -H …` writes an inventory that describes the hosts, and `fab preflight` finds what is in the
-way. Containers stop for a moment where their engine has to restart: the plan names them, and asks.
+What it does: runs `deploy-overlay`, `validate-overlay` and `status`.
 
-What it does: runs `deploy-overlay`, which checks the hosts, changes what differs and proves the result; then
-`validate-overlay` with new containers; then `status`.
+Where it stops: at the first failure.
 
-Where it stops: at the first step that fails or is not green. A host that does not pass its health gate gets
-its changes undone. Fix the cause that is named, and run the same command again.
-
-How to undo: `fab destroy-overlay -H …` leaves the hosts as they were.
+How to undo: `overweave destroy-overlay`.
 """
 
 from overweave.cli import runbook

@@ -1,25 +1,17 @@
 """
-Upgrade Docker on all hosts, one after the other, while the fleet stays in service.
+Upgrade Docker host by host.
 
-When: Docker needs another version, and containers on the other hosts must not notice.
+When: the fleet must stay in service.
 
-Before: choose the version, as in `--to 20.10.24`. Docker 22.06 and later has no cluster store: run `fab
-runbook.leave-cluster-store` first. Choose a command that installs it as root and asks nothing: `--by
-'DEBIAN_FRONTEND=noninteractive apt-get install -y docker.io=20.10.24+dfsg1-1'`. Try the command on a host
-without containers. `fab backends` shows the current versions. With `--dry-run`, the runbook names the known
-faults and changes that the new one brings.
+Before: test the `--by` command, which runs as root and must not prompt. `--dry-run` lists the new version's
+advisories. Leave a cluster store before Docker 23.
 
-What it does: proves the overlay. Then, for each host with another version (those with a server of the store,
-or a manager of the swarm, last): asks, runs the command, restarts the engine if the command did not, checks
-its version, waits until the gossip is whole again, and proves all pairs. The host's containers stop while its
-engine does, and run again afterwards, also those without a restart policy.
+What it does: per host, managers and servers last: asks, runs the command, restarts the engine, checks its
+version, and proves all pairs. Containers start again, whatever their restart policy.
 
-Where it stops: if the overlay is red at the start, nothing was changed. Later it stops at the first host
-whose command fails, whose engine has the wrong version, or after which the proof is red; the hosts after it
-were not touched. Fix that host (`journalctl -u docker` there; `fab doctor`, `fab repair`), and run the same
-command again: it skips hosts that have the version, and continues once the overlay is green.
+Where it stops: at a failed command, a wrong version or a red proof. A rerun skips upgraded hosts.
 
-How to undo: the same with the old version: `--to`, and `--by` with a command that installs it.
+How to undo: run it with the old version.
 """
 
 from overweave.cli import runbook

@@ -1,20 +1,11 @@
 """
-All hosts lost their power and are up again: check that everything is back, and restore what is not.
+Check the fleet after a power loss.
 
-When: after a power loss of many or all hosts, or a reboot of the whole fleet.
+When: all hosts are on again, and have not recovered by themselves.
 
-Before: all hosts are on, and you can log in by ssh. Hosts recover by themselves: the boot unit of each starts
-what Docker gave up on, restarts a stuck engine, and tells the peers. One to two minutes after the last boot,
-nothing should be left to do. For hosts that stay dead, run `fab runbook.replace-dead-host`; for a store that
-lost most of its servers, `fab runbook.recover-lost-quorum`.
+What it does: waits two minutes for the engines, deploys if necessary, repairs, and proves.
 
-What it does: waits up to two minutes until all engines run, are registered and see each other. If they don't,
-it deploys, which starts what is down and asks before containers stop. Then it repairs what has a known cause,
-and proves all pairs.
-
-Where it stops: if a host can't be reached, it is named: boot it, or leave it out with -H. If the deployment
-refuses, it says why: for example, the store came back without its data (`fab runbook.restore-store`). If the
-proof is red, the cause is named. Run the same command again to continue.
+Where it stops: at an unreachable host, a refused deployment or a red proof.
 
 How to undo: nothing to undo.
 """

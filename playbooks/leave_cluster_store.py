@@ -1,21 +1,13 @@
 """
-Move a fleet from Consul to the engines' own swarm, in place, and remove the store.
+Migrate from Consul to a swarm, and remove the store.
 
-When: engines are to be upgraded to Docker 23.0 or later, which has no cluster store.
+When: before upgrading to Docker 23, in a quiet hour: traffic is interrupted.
 
-Before: `fab doctor` finds nothing, and `fab migrate --to swarm --dry-run` refuses nothing. Choose a quiet
-hour: until the last host has moved, containers on moved hosts can't reach those on the others, and each
-host's containers stop while it moves. Name all hosts of the fleet with -H or in the inventory.
+What it does: runs `overweave migrate --to swarm`, asks, removes the store, and proves.
 
-What it does: moves one host after the other, with its containers, from the store to the swarm, and proves the
-moved hosts after each. When all have moved, it asks, removes the store, and proves the fleet again.
+Where it stops: at anything that can't move, or at a red proof.
 
-Where it stops: if something can't be moved, nothing was changed, and it is named. Later it stops at the first
-host after which the proof is red: the hosts after it still use the store, and `fab doctor` and `fab repair`
-help. Run the same command again to continue.
-
-How to undo: `fab migrate --to consul`, at any time before the store is removed. After that, `fab
-destroy-overlay` and `fab deploy-overlay --backend consul`.
+How to undo: `overweave migrate --to consul`, until the store is removed.
 """
 
 from overweave.cli import runbook

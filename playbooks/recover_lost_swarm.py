@@ -1,29 +1,19 @@
 """
-Recover a swarm that lost most of its managers for good.
+Recover a swarm after losing most managers.
 
-When: `fab doctor` says that the swarm has no leader, and 2 of 3 or 3 of 5 managers can't come back (disks
-lost, machines gone). Running containers keep working, but none can join the swarm's networks or leave them.
-If the managers can come back, let them: with enough of them the swarm elects a leader by itself, and nothing
-is lost.
+When: they can't come back.
 
-Before: name all remaining hosts with -H, and with --from one that is a manager. The runbook refuses while a
-majority of the managers answers, named or not; while a host that answers is not named, because it would stay
-in the old swarm; and where managers lock themselves (`swarm: autolock:`), because no engine can do this
-without their key. Make sure that the lost managers stay off; one that comes back must first leave its old
-swarm (`docker swarm leave --force`).
+Before: name all surviving hosts, and give `--from` a manager. A lost manager that returns must run `docker
+swarm leave --force`, and be added again.
 
-What it does: the engine of --from becomes the only manager (`docker swarm init --force-new-cluster`) and
-keeps all networks, services and nodes. Other remaining managers become its workers, with everything that runs
-on them. Then that engine restarts, with the containers on its host; otherwise it would no longer tell the
-others about them. Lost managers are taken off the list, and other hosts become managers until there are as
-many as the inventory wants, or as suit a fleet of that size. At the end it proves the overlay. If it is
-interrupted, it continues where it was; lost nodes may then stay on the list, and `fab doctor` names them.
+What it does: runs `docker swarm init --force-new-cluster` there, which keeps networks, services and nodes.
+That engine restarts, or it would stop announcing its containers (moby#36860). Then it promotes new managers,
+and proves.
 
-Where it stops: before it changes anything, if one of these conditions is not met, which it names; and at a
-red proof, with its cause. Fix that, and run the same command again.
+Where it stops: if a majority answers, a live host is not named, or autolock is on. A manager demoted within 5
+s before the loss can break the quorum again: rerun with that host named.
 
-How to undo: nothing to undo. What only the lost managers knew is lost, such as a network made in the very
-last moment.
+How to undo: you can't. What only the lost managers knew is gone.
 """
 
 from overweave.cli import runbook

@@ -1,22 +1,13 @@
 """
-Restore the store from a backup, while containers keep running.
+Restore the store while containers run.
 
-When: the store lost its data, or holds wrong data (`fab store-status` shows no leader or no networks; `fab
-doctor` names missing records).
+When: its data is lost or wrong, and its servers can't come back.
 
-Before: find the newest backup. `fab store-backups` lists those on the hosts (HOST:NAME, or HOST:newest);
-otherwise use a FILE of `fab store-backup`. Without any, `fab store-rebuild` writes the records from what the
-hosts know. If the store's servers can come back, let them: with enough of them nothing is lost.
+What it does: runs `store-restore`, and shows the store.
 
-What it does: checks whether running containers would collide with the backup; backs up the store as it is, if
-it answers; asks; restores the backup, into an empty Consul if there is none; adds what joined since, repairs
-what that needs, and proves all pairs; shows the store. No engine restarts, and no container stops.
+Where it stops: if the backup lacks something in use, or at a red proof.
 
-Where it stops: if something in use is not in the backup, nothing was changed: take a newer backup, or
-`--force` where it says that nothing runs on it. If the result is red, `fab doctor` and `fab repair` help. If
-it is interrupted, the same command starts over; its last lines name the backup of the store as it was.
-
-How to undo: `fab store-restore` with the file that it names as the backup of the old store.
+How to undo: restore the safety backup that it names.
 """
 
 from overweave.cli import runbook

@@ -1,15 +1,12 @@
 """
-Restart the engines one after the other, and prove the overlay after each.
+Restart the engines one by one.
 
-When: an engine has new settings, or behaves oddly (threads in dead namespaces, moby#39036), and the fleet
-must stay in service. For another version of Docker, use `fab runbook.engine-upgrade`.
+When: engines have new settings, or misbehave.
 
-What it does: for each host (those with a server of the store, or a manager of the swarm, last): restarts the
-engine, waits until the gossip is whole again, and proves all pairs. The host's containers stop while its
-engine restarts, and run again afterwards, also those without a restart policy.
+What it does: restarts each, managers and servers last, and proves all pairs. Containers start again, whatever
+their restart policy.
 
-Where it stops: at the first host after which a container does not run again, or the proof is red. The hosts
-after it were not touched. Fix the cause, and run the same command again.
+Where it stops: at a container that does not start, or a red proof.
 
 How to undo: nothing to undo.
 """

@@ -1,23 +1,17 @@
 """
-Replace the secrets of the store: the key of its gossip, and all certificates with their authority.
+Replace Consul's gossip key, CA and certificates.
 
-When: somebody who could read them has left, a host fell into the wrong hands, or certificates are about to
-expire (`fab store-status` shows when).
+When: they may have leaked.
 
-Before: name all hosts of the overlay with -H or in the inventory: a host that is left out would be locked
-out. With a single server, or with `store: tls: true`, engines restart for new certificates, and containers
-with them; `--batch 1` does one host after the other.
+Before: name all hosts; any other would be locked out.
 
-What it does: checks that the store is complete; gives all agents a new key, which nothing notices; gives the
-fleet a new authority and each host a new certificate, in rounds, and proves all pairs. Secrets are never
-shown, and are kept in files that only root can read.
+What it does: checks the store, then runs `rotate-gossip-key` and `rotate-certificates`, which may restart
+engines.
 
-Where it stops: if the store is not complete, nothing was changed. If an agent does not answer, no key was
-changed. If it stops among the certificates, hosts that do not pass their health gate get their changes
-undone; `fab deploy-overlay` finishes the round, and `--from-step certificates` begins a new one. If the proof
-is red, the cause is named.
+Where it stops: at an unhealthy store or a failed health gate. `overweave deploy-overlay` finishes an
+interrupted rotation.
 
-How to undo: nothing to undo; the old secrets are forgotten on purpose.
+How to undo: you can't.
 """
 
 from overweave.cli import runbook

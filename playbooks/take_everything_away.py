@@ -1,22 +1,13 @@
 """
-Remove the overlay, and leave the hosts as they were before it.
+Remove the overlay, and restore the hosts.
 
-When: you give up the fleet, or want to start over.
+When: you retire the fleet, or start over.
 
-Before: disconnect your containers from the overlay, or remove them: while one is on it, nothing is removed,
-and it is named. Name all hosts of the overlay with -H or in the inventory: a part of them is refused.
-`--backup FILE` keeps what the store in Consul holds.
+What it does: with `--backup`, saves a cluster store; then runs `destroy-overlay`.
 
-What it does: backs up the store, if you ask for it; shows the plan and asks; removes the networks of the
-inventory, the overlay, the store with its data, and all units, settings, secrets and images that Overweave
-brought; restarts engines without their cluster flags; checks again. Each host keeps its audit log,
-/var/log/overweave/audit.jsonl.
+Where it stops: at attached containers, missing hosts or an unfinished migration.
 
-Where it stops: if something is in the way (containers, missing hosts, a migration under way), nothing was
-removed, and it is named. If it is interrupted, the same command removes the rest.
-
-How to undo: `fab deploy-overlay` makes a new overlay. After that, `fab runbook.restore-store FILE` restores
-old networks, but only on the hosts that had them.
+How to undo: deploy again, and restore the backup on the same hosts.
 """
 
 from overweave.cli import runbook

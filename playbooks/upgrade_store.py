@@ -1,21 +1,14 @@
 """
-Run the store from another image, and prove that the overlay still works.
+Upgrade Consul.
 
-When: Consul needs an upgrade.
+When: you have read its upgrade notes, and the hosts can get the image.
 
-Before: hosts can pull the image, or the inventory names an archive of it under `images: archives:`. Read
-Consul's upgrade notes for the versions in between.
+What it does: checks the store, runs `store-upgrade`, and proves.
 
-What it does: checks that the store is complete; backs it up onto this machine; gives one server after the
-other the new image, the leader last, and waits until each votes; then does the same for the agents; proves
-all pairs. No engine and no container of yours restarts.
+Where it stops: at an unhealthy store, an unsupported version, or a server that does not recover; `--from-step
+upgrade` continues.
 
-Where it stops: if the store is not complete, nothing was changed. If the version is older, or too far ahead,
-nothing was changed, and the version to upgrade to first is named. A server that does not recover gets its
-old image back, and the upgrade stops there; `--from-step upgrade` continues.
-
-How to undo: an older Consul can't read the data of a newer one. Run the old image, then `fab
-runbook.restore-store` with the backup that the upgrade named.
+How to undo: run the old image, and restore the backup that the upgrade named.
 """
 
 from overweave.cli import runbook

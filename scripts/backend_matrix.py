@@ -1,6 +1,6 @@
-"""Makes docs/backends.md: what carries an overlay on which engine, tried on two lab hosts of each.
+"""Prints the table of docs/backends.md: each backend, deployed on two lab hosts of each engine.
 
-As root: `python scripts/backend_matrix.py > FILE`, in about four minutes. Its lab goes again with it.
+As root: `python scripts/backend_matrix.py`, in about four minutes. Its lab goes again with it.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ import json
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -22,20 +21,6 @@ LAB = "matrix"
 SUBNET = "10.97.91"
 ENGINES = {"20.10-consul": "Debian 11", "20.10-etcd": "Debian 12", "26": "Debian 13", "28": "Debian testing"}
 BACKENDS = ("consul", "etcd", "zookeeper", "swarm", "macvlan")
-HEAD = """\
-# What carries an overlay on which engine
-
-Each cell is a deployment on two lab hosts with that engine, as its proof or its refusal ended. The page is
-made by `python scripts/backend_matrix.py > docs/backends.md`, as root; a test on a fleet of all of them holds
-it to what `fab backends` says there. Seconds are those of the whole command, on two cores.
-
-"""
-TAIL = """
-`zookeeper` and `macvlan` are no values of `backend:`. The first is refused as `store: kind:`
-([decision 0014](contributing/decisions.md)); the second is a network of `fab apply-networks`
-([networks.md](networks.md)), which any engine has. `fab backends -H …` shows the same of your hosts, with the
-reason for each that can't.
-"""
 
 
 def fab(*words: str) -> subprocess.CompletedProcess[str]:
@@ -51,7 +36,7 @@ def main() -> None:
     if up.returncode:
         raise RuntimeError(up.stderr)
     try:
-        print(HEAD + "\n".join(rows()) + "\n" + TAIL, end="")
+        print("\n".join(rows()))
     finally:
         fab("lab.down", "--name", LAB)
 
@@ -87,11 +72,10 @@ def cell(given: Mapping[str, Any], backend: str, hosts: tuple[str, str]) -> str:
     with tempfile.TemporaryDirectory() as folder:
         path, report = Path(folder, "inventory.yml"), Path(folder, "report.json")
         path.write_text(yaml.safe_dump(wanted))
-        began = time.monotonic()
         ran = fab(*task, "--inventory", str(path), "--json", str(report))
-        seconds = time.monotonic() - began
         if ran.returncode:
-            return f"refused: {reason(ran.stderr)}"
+            print(ran.stderr, file=sys.stderr)
+            return "refused"
         proof = json.loads(report.read_text())
         if not proof["green"]:
             raise RuntimeError(ran.stdout)
@@ -103,13 +87,7 @@ def cell(given: Mapping[str, Any], backend: str, hosts: tuple[str, str]) -> str:
         ended = fab(*away, "--inventory", str(path))
         if ended.returncode:
             raise RuntimeError(ended.stderr)
-    return f"proven, {seconds:.0f} s"
-
-
-def reason(said: str) -> str:
-    """The first line of an error, without whom it is about."""
-    line = next(text for text in said.splitlines() if text.startswith("overweave: "))
-    return line.removeprefix("overweave: ").partition(": ")[2]
+    return "proven"
 
 
 if __name__ == "__main__":

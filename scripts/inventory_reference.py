@@ -70,17 +70,16 @@ def named(path: tuple[str, ...]) -> str:
     return ".".join(words)
 
 
-def table(section: Section) -> list[str]:
+def entries(section: Section) -> list[str]:
     rows: dict[str, Key] = {}
     for key in section.keys:
         its = rows.setdefault(named(key.path), Key(key.path, key.value))
         its.told += [text for text in key.told if text not in its.told]
-    lines = ["| key | example | what it says |", "|---|---|---|"]
+    lines = []
     for name, key in rows.items():
         if key.value or key.told:
-            value = f"`{key.value}`" if key.value else ""
-            cells = (f"`{name}`", value, linked(" ".join(key.told)))
-            lines.append("".join(f"| {cell} ".replace("  ", " ") for cell in cells) + "|")
+            example = f"`{name}: {key.value}`" if key.value else f"`{name}:`"
+            lines.append(f"- {example} {linked(' '.join(key.told))}".rstrip())
     return lines
 
 
@@ -91,16 +90,16 @@ def linked(text: str) -> str:
 
 def page(text: str) -> str:
     lines = [
-        "# The inventory, key by key",
+        "# Inventory keys",
         "",
-        "Made of [inventory/example.yml](../../inventory/example.yml) by `scripts/inventory_reference.py`.",
-        "A key that is not known is refused with its path, and so is one that is given twice.",
+        "Each key has an example value, from [inventory/example.yml](../../inventory/example.yml).",
+        "Unknown and duplicate keys are refused.",
     ]
     for section in sections(text):
         lines += ["", f"## {section.name}", ""]
         if section.above:
             lines += [*map(linked, section.above), ""]
-        lines += table(section)
+        lines += entries(section)
     return "\n".join(lines) + "\n"
 
 

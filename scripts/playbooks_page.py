@@ -1,32 +1,39 @@
-"""Makes docs/playbooks.md of the docstrings in playbooks/: `python scripts/playbooks_page.py > FILE`."""
+"""Prints a page of runbooks, from the docstrings in playbooks/.
+
+python scripts/playbooks_page.py > docs/playbooks.md
+python scripts/playbooks_page.py cluster-store > docs/cluster-store/playbooks.md
+"""
 
 from __future__ import annotations
 
 import ast
 import inspect
 import re
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 FOLDER = Path(__file__).parents[1] / "playbooks"
-HEAD = '''\
-# Playbooks
+HEAD = """\
+# Runbooks
 
-What to do when, as commands. `fab --list` shows these runbooks, and `fab --help runbook.add-host` the options
-of one. A runbook stops at its first step that fails, and says which and why. Fix the cause and run the same
-command again, or continue at that step with `--from-step STEP`. Each page below is a docstring from
-[playbooks/](../playbooks); `python scripts/playbooks_page.py` makes it.
+A runbook chains tasks, and stops at the first step that fails. Fix the cause and run it again, or continue
+with `--from-step STEP`. A cluster store has [more](cluster-store/playbooks.md)."""
+STORE_HEAD = """\
+# Runbooks for the cluster store
 
-## Your own
+These work like [the other runbooks](../playbooks.md)."""
+YOUR_OWN = '''
+## Write your own
 
-Put a module into a folder `playbooks/` where you run `fab` or `overweave`. It needs one import:
+Put a module into `playbooks/`, in the folder where you run `overweave`:
 
     from overweave.cli import runbook
 
 
     @runbook.cluster_task(name="add-and-back-up")
     def add_and_back_up(c, host, inventory=None, yes=False):
-        """Add a host, prove the overlay, and back up the store: add-and-back-up HOST."""
+        """Add a host, then back up the store."""
 
         def add():
             runbook.add_host(c, host, inventory=inventory, yes=yes)
@@ -36,39 +43,31 @@ Put a module into a folder `playbooks/` where you run `fab` or `overweave`. It n
 
         runbook.follow([runbook.Step("add", f"add {host}", add), runbook.Step("save", "back up", back_up)])
 
-- `runbook` has every task by its Python name (`store-backup` is `runbook.store_backup`). Its options are the
-  arguments of the function.
-- `runbook.prove(c, inventory)` ends the runbook if the overlay is red.
-- With a parameter `dry_run` your task has `--dry-run`; without one it refuses to run with `--dry`.
-- If a module can't be loaded, only its own task fails, with the reason.
-
-The folder may hold other files, such as Ansible's: a module that makes no task with Overweave is never run.
-
-## Ours
-'''
+- `runbook` has the tasks as functions, with their options as arguments.
+- `runbook.prove(c, inventory)` stops the runbook if the overlay is red.
+- A parameter `dry_run` gives your task `--dry-run`.
+- A broken module fails only its own task. Files that define no Overweave task are never run.'''
+FOR_A_STORE = re.compile(r"store|quorum|secrets")
+"""Matches the names of the runbooks that need a cluster store."""
 PARAGRAPH = re.compile(r"(When|Before|What it does|Where it stops|How to undo): ")
-EXAMPLE = re.compile(r"^ *Example: (.*)$", re.MULTILINE)
+EXAMPLE = re.compile(r"^ *Example: \w+ (.*)$", re.MULTILINE)
 
 
-def page(folder: Path) -> Iterator[str]:
+def page(folder: Path, *, store: bool) -> Iterator[str]:
     """The lines of the page, runbooks by name."""
-    books = {path.stem.replace("_", "-"): path.read_text() for path in sorted(folder.glob("[a-z]*.py"))}
-    parts = {name: _paragraphs(text) for name, text in books.items()}
-    yield HEAD
-    yield "| runbook | what it is for |"
-    yield "|---|---|"
-    for name, (title, *_) in parts.items():
-        yield f"| [{name}](#{name}) | {title} |"
-    for name, (title, *told) in parts.items():
-        yield f"\n## {name}\n\n{title}\n"
-        yield from (f"    {line}" for line in EXAMPLE.findall(books[name]))
-        for paragraph in told:
+    yield STORE_HEAD if store else HEAD
+    for path in sorted(folder.glob("[a-z]*.py")):
+        if bool(FOR_A_STORE.search(path.stem)) != store:
+            continue
+        source = path.read_text()
+        title, *paragraphs = inspect.cleandoc(ast.get_docstring(ast.parse(source)) or "").split("\n\n")
+        yield f"\n## {path.stem.replace('_', '-')}\n\n{title}\n"
+        yield from (f"    overweave {line}" for line in EXAMPLE.findall(source))
+        for paragraph in paragraphs:
             yield f"\n{PARAGRAPH.sub(lambda head: f'**{head[1]}:** ', paragraph, count=1)}"
-
-
-def _paragraphs(text: str) -> list[str]:
-    return inspect.cleandoc(ast.get_docstring(ast.parse(text)) or "").split("\n\n")
+    if not store:
+        yield YOUR_OWN
 
 
 if __name__ == "__main__":
-    print("\n".join(page(FOLDER)))
+    print("\n".join(page(FOLDER, store=sys.argv[1:] == ["cluster-store"])))

@@ -42,7 +42,7 @@ PAGES_NET = "10.96.0"
 OF_PAGES = (0, 1, 11, 12, 13, 14, 64, 128, 255)
 """What addresses on the hosts' own network end with in the pages, and mean here, too."""
 WRITE = os.environ.get("OVERWEAVE_PAGES") == "write"
-ASKS = re.compile(r"docker exec|curl|fab (?!deploy|destroy)")
+ASKS = re.compile(r"docker exec|curl|overweave (?!deploy|destroy)")
 SECONDS = 3 if WRITE else 15
 ANY_LINES = "…"
 VALUE = re.compile(
@@ -191,5 +191,5 @@ def _said(bed: Bed, host: str, command: str) -> list[str]:
         said = bed.lab.host(host).run(("sh", "-c", f"exec 2>&1; {command}")).stdout.splitlines()
         return [line for line in said if not line.startswith(OF_EARLIER_RULES)]
     program, *words = shlex.split(command)
-    assert program == "fab"
-    return bed.fab(*words).ok().out.splitlines()
+    assert program == "overweave"
+    return bed.fab(*words).ok().out.replace("`fab ", "`overweave ").splitlines()

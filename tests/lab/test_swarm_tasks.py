@@ -1,28 +1,16 @@
-"""The tasks for a swarm on every engine. OVERWEAVE_GOLDEN=write writes docs/contributing/engines.md."""
+"""The tasks for a swarm, in the order of its life, on every engine."""
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 
 import pytest
 from tests.lab import swarms
-from tests.lab.bed import CHECKOUT, Bed
+from tests.lab.bed import Bed
 
 from overweave.lab.waiting import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
-PAGE = CHECKOUT / "docs/contributing/engines.md"
-ENGINES = {"20.10-consul": "20.10", "26": "26", "28": "28"}
-HEAD = """\
-# Tasks by engine
-
-Each column is one swarm of three lab hosts, on which these commands ran in this order. "ok" is exit code 0.
-`scripts/test --long tests/lab/test_swarm_tasks.py` runs them, and compares the outcome with this page.
-[Other backends](../backends.md) have a table of their own. `prove-services` needs a kernel with IPVS, and
-runs on [virtual machines](vagrant.md).
-
-"""
 
 
 def life(bed: Bed) -> Iterator[str]:
@@ -55,22 +43,12 @@ def life(bed: Bed) -> Iterator[str]:
     yield from ("runbook.rolling-engine-restart --yes", "destroy-overlay --yes")
 
 
-def test_the_page_says_what_happens(tmp_path_factory):
-    rows, failed = {}, []
-    for engine in ENGINES:
-        with swarms.hosts_with(engine, tmp_path_factory.mktemp("tasks")) as bed:
-            for command in life(bed):
-                ran = bed.fab(*command.replace("FILE", str(bed.folder / "key")).split())
-                rows.setdefault(command, []).append(f"exit code {ran.status}" if ran.status else "ok")
-                if ran.status:
-                    failed.append(f"Docker {engine}: {command}: {ran.out[-1000:]!r} {ran.said!r}")
-    lines = [
-        f"| `fab` | {' | '.join(f'Docker {version}' for version in ENGINES.values())} |",
-        "|---" * 4 + "|",
-    ]
-    lines += [f"| `{command}` | {' | '.join(cells)} |" for command, cells in rows.items()]
-    page = HEAD + "\n".join(lines) + "\n"
-    if os.environ.get("OVERWEAVE_GOLDEN") == "write":
-        PAGE.write_text(page)
+@pytest.mark.parametrize("engine", ["20.10-consul", "26", "28"])
+def test_every_task_succeeds(engine, tmp_path_factory):
+    failed = []
+    with swarms.hosts_with(engine, tmp_path_factory.mktemp("tasks")) as bed:
+        for command in life(bed):
+            ran = bed.fab(*command.replace("FILE", str(bed.folder / "key")).split())
+            if ran.status:
+                failed.append(f"{command}: {ran.out[-1000:]!r} {ran.said!r}")
     assert not failed, "; ".join(failed)
-    assert PAGE.read_text() == page

@@ -49,10 +49,13 @@ def test_the_inventory_reference_is_made_of_the_example():
     )
 
 
-def test_the_page_of_playbooks_is_made_of_their_docstrings():
-    command = (sys.executable, "scripts/playbooks_page.py")
+@pytest.mark.parametrize("folder", ["", "cluster-store"])
+def test_the_page_of_playbooks_is_made_of_their_docstrings(folder):
+    command = (sys.executable, "scripts/playbooks_page.py", folder)
     made = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
-    assert (ROOT / "docs/playbooks.md").read_text() == made, f"{' '.join(command[1:])} makes it anew"
+    assert (ROOT / "docs" / folder / "playbooks.md").read_text() == made, (
+        f"{' '.join(command[1:])} makes it anew"
+    )
 
 
 def keys_of(schema, part, above):
@@ -70,7 +73,7 @@ def keys_of(schema, part, above):
 
 def test_the_inventory_reference_has_every_key_that_is_taken():
     schema = inventory_sections.GivenInventory.model_json_schema()
-    told = set(re.findall(r"^\| `([\w.]+)` \|", (ROOT / "docs/reference/inventory.md").read_text(), re.M))
+    told = set(re.findall(r"^- `([\w.]+):", (ROOT / "docs/reference/inventory.md").read_text(), re.M))
     # What all hosts have in common is told once.
     common = {f"hosts.NAME.{name}" for name in ("key", "known_hosts", "jump", "proxy_command")}
     taken = set(keys_of(schema, schema, ""))
@@ -82,6 +85,25 @@ def test_the_inventory_reference_has_every_key_that_is_taken():
 def test_the_page_of_all_tasks_is_what_they_tell_of_themselves():
     """`python -m overweave.cli.reference > docs/reference/tasks.md` makes it."""
     assert (ROOT / "docs/reference/tasks.md").read_text() == reference.page(collect(ROOT))
+
+
+def test_the_page_of_all_tasks_has_each_option_with_its_help():
+    tasks = collect(ROOT)
+    _, shared, *sections = reference.page(tasks).split("\n## ")
+    own = {section.partition("\n")[0]: section for section in sections}
+    missing = [
+        (context.name, arg.names[0])
+        for context in tasks.to_contexts()
+        for arg in context.args.values()
+        if (arg.help or "").replace("`fab ", "`overweave ") not in own[context.name] + shared
+    ]
+    assert missing == []
+
+
+def test_pages_call_the_program_by_one_name():
+    pages = [*(ROOT / "docs").rglob("*.md"), ROOT / "vagrant/README.md"]
+    pages = [page for page in pages if page.name not in {"architecture.md", "extend.md"}]
+    assert [page.name for page in pages if re.search(r"\bfab\s+[a-z]", page.read_text())] == []
 
 
 def test_every_task_has_an_example_that_begins_with_its_own_name():

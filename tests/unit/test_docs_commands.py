@@ -5,6 +5,7 @@ What the output beside it looks like is held by the lab tests, which run the sam
 
 from __future__ import annotations
 
+import inspect
 import re
 import shlex
 from pathlib import Path
@@ -86,7 +87,15 @@ def lab_tests():
 
 @pytest.mark.parametrize("page", PAGES)
 def test_every_command_that_is_written_is_taken_and_is_run_by_a_lab_test(page, line, lab_tests):
-    text = (ROOT / page).read_text()
+    assert wrong_commands((ROOT / page).read_text(), line, lab_tests) == []
+
+
+def test_so_is_every_command_in_the_help_of_a_task(line, lab_tests):
+    text = "\n".join(inspect.getdoc(line.collection[name]) for name in sorted(line.names))
+    assert wrong_commands(text, line, lab_tests) == []
+
+
+def wrong_commands(text, line, lab_tests):
     wrong = []
     for command in sorted(typed(text) | told(text)):
         words = command.split()
@@ -111,7 +120,7 @@ def test_every_command_that_is_written_is_taken_and_is_run_by_a_lab_test(page, l
         for option in sorted(options):
             if f'"{option}' not in lab_tests and f'"{option[2:]}"' not in lab_tests:
                 wrong.append(f"{command}: no lab test gives {option}")
-    assert wrong == []
+    return wrong
 
 
 def test_commands_are_found_where_they_are_written():

@@ -44,7 +44,9 @@ def shown(text):
 def known(said):
     """Whether a text of the code begins it: some are put together of several."""
     said = said.removeprefix("nft ")
-    return any(part in said and re.match(pattern, said) for part, pattern in texts())
+    # The program prints commands with the name by which it was called.
+    forms = {said, said.replace("`overweave ", "`fab ")}
+    return any(part in form and re.match(pattern, form) for form in forms for part, pattern in texts())
 
 
 @pytest.mark.parametrize("page", PAGES)

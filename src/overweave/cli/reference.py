@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Iterator
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from invoke.collection import Collection
@@ -15,56 +17,82 @@ from .executor import MACHINES, SHORT, SPEECH
 HEAD = """\
 # Tasks
 
-`fab` in a clone of the repository and `overweave` anywhere have the same tasks. Choose hosts with
-`-H host1,user@host2:22`, before or after the task's name; without it, a task takes the whole inventory.
-`fab --help` lists more options for all tasks, such as `-i KEY`, `-S SSH_CONFIG`, and
-`--prompt-for-sudo-password`. [What exit codes mean](exit-codes.md).
+`overweave --help TASK` describes a task in full. `overweave --help` lists the global options, such as
+`-H HOSTS`, `-i KEY` and `-S SSH_CONFIG`. For completion in bash or zsh (after `compinit`), and in fish:
 
-- `fab --help TASK` shows this help. `--json` without a file writes to standard output.
-- Fabric's `-R` (`--dry`) is the same as a task's `--dry-run`: nothing changes. A task that changes something
-  and has no dry run refuses to run with it.
+    eval "$(overweave --print-completion-script bash)"
+    overweave --print-completion-script fish | source
 
-One of these lines makes tasks, options and hosts complete in bash, zsh and fish. In zsh, run
-`autoload -Uz compinit && compinit` first:
+## Shared options
 
-    eval "$(fab --print-completion-script bash)"
-    eval "$(fab --print-completion-script zsh)"
-    fab --print-completion-script fish | source
-
-Every task also has these options:
+Every task has these:
 """
-TABLE = ("| option | what it does |", "|---|---|")
+SHARED_FROM = 3
+"""An option is explained only once if this many tasks describe it in the same words."""
+UNLISTED = ("--inventory STR", "--accept-new-host-keys")
+"""Nearly every task has these, so they are not listed with each."""
+
+Option = tuple[str, str]
+"""How it is typed, and its help."""
 
 
 def page(tasks: Collection) -> str:
     """Markdown, with tasks by name."""
-    return "\n".join(_page_lines(tasks)) + "\n"
+    return re.sub(r"(?<![\w./-])fab(?= [a-z-])", "overweave", "\n".join(_page_lines(tasks))) + "\n"
 
 
 def _page_lines(tasks: Collection) -> Iterator[str]:
+    options = {
+        str(context.name): [
+            (_typed(arg), arg.help or "")
+            for arg in context.args.values()
+            if arg.names[0] not in SPEECH | MACHINES
+        ]
+        for context in tasks.to_contexts()
+    }
+    shared = _shared(option for its in options.values() for option in its)
     yield HEAD
-    yield from TABLE
     for name, words in SPEECH.items():
-        called = ", ".join([f"`--{name}`", *(f"`-{letter}`" for letter in SHORT.get(name, ()))])
-        yield f"| {called} | {words} |"
-    for name, words in MACHINES.items():
-        yield f"| `--{name}` | in tasks with --inventory: {words} |"
-    contexts = {str(context.name): context for context in tasks.to_contexts()}
-    for name in sorted(contexts, key=lambda name: (name.count("."), name)):
-        yield f"\n## {name}\n"
-        summary, *more = (inspect.getdoc(tasks[name]) or "").splitlines()
-        yield summary
-        for line in more:
-            yield f"    {line.removeprefix('Example: ')}" if line.startswith("Example: ") else line
+        typed = ", ".join([f"--{name}", *(f"-{letter}" for letter in SHORT.get(name, ()))])
+        yield from _items([(typed, words)])
+    yield "\nMost tasks have these:\n"
+    yield from _items((typed, shared[typed]) for typed in UNLISTED)
+    yield from _items((f"--{name}", words) for name, words in MACHINES.items())
+    yield "\nA task has these if it lists them:\n"
+    yield from _items(option for option in sorted(shared.items()) if option[0] not in UNLISTED)
+    for name in sorted(options, key=lambda name: (name.count("."), name)):
+        yield from _task(name, inspect.getdoc(tasks[name]) or "", options[name], shared)
+
+
+def _shared(options: Iterable[Option]) -> dict[str, str]:
+    """The usual help of each option that several tasks have."""
+    shared: dict[str, str] = {}
+    for (typed, words), count in Counter(options).most_common():
+        if count >= SHARED_FROM and typed.startswith("--"):
+            shared.setdefault(typed, words)
+    return shared
+
+
+def _task(name: str, doc: str, options: list[Option], shared: dict[str, str]) -> Iterator[str]:
+    summary, *more = doc.splitlines()
+    own = [(typed, words) for typed, words in options if shared.get(typed) != words]
+    listed = [
+        typed.split()[0] for typed, words in options if (typed, words) not in own and typed not in UNLISTED
+    ]
+    yield f"\n## {name}\n\n{summary}\n"
+    yield from (f"    {line.removeprefix('Example: ')}" for line in more if line.startswith("Example: "))
+    if own or listed:
         yield ""
-        options = [arg for arg in contexts[name].args.values() if arg.names[0] not in SPEECH | MACHINES]
-        if options:
-            yield from TABLE
-        for arg in options:
-            yield f"| `{_called(arg)}` | {(arg.help or '').replace('|', chr(92) + '|')} |"
+    yield from _items(own)
+    if listed:
+        yield f"- {', '.join(f'`{option}`' for option in listed)}"
 
 
-def _called(arg: Argument) -> str:
+def _items(options: Iterable[Option]) -> Iterator[str]:
+    return (f"- `{typed}`: {words}" for typed, words in options)
+
+
+def _typed(arg: Argument) -> str:
     name = arg.names[0]
     if arg.positional:
         return name.upper()
