@@ -88,9 +88,12 @@ def test_the_engine_starts_only_after_the_guard(encrypted):
     bed, host = encrypted, encrypted.lab.host("host2")
     bed.do("host2", "printf '#!/bin/sh\\necho nft is broken >&2; exit 1' > /usr/local/sbin/nft")
     bed.do("host2", "chmod +x /usr/local/sbin/nft; systemctl stop docker.socket docker")
-    assert not host.run(("systemctl", "start", "docker")).ok
-    assert "nft is broken" in bed.fab("repair", "--yes").said, "the script's own error"
+    started = host.run(("systemctl", "start", "docker")).ok
+    examined, repaired = bed.fab("doctor"), bed.fab("repair", "--yes")
     bed.do("host2", f"rm /usr/local/sbin/nft; systemctl --quiet disable {TUNNEL}")
+    assert not started
+    assert f"{GUARD_UNIT} failed: nft is broken" in examined.out, "and not that the engine hangs"
+    assert "nft is broken" in repaired.said, "the script's own error"
     bed.do("host2", f"systemctl stop {TUNNEL} docker.socket docker; sh {FOLDER}/guard.sh down")
     # It may fail: an engine that knows its managers only by their addresses in the tunnel needs that.
     host.run(("sh", "-c", "systemctl reset-failed; systemctl start docker"))

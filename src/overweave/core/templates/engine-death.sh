@@ -7,6 +7,17 @@ case $state in
 *NRestarts=0\ *) ;;
 *ActiveState=activating*) again=1 ;;
 esac
+# An engine whose required unit fails never starts, and docker.socket still accepts calls for it.
+if [ ! "$up" ] && journalctl -b -u "$1" -o cat --no-pager -n 3 2> /dev/null | grep -q '^Dependency failed for '; then
+  for needed in $(systemctl show "$1" -p Requires --value); do
+    # The socket fails only as an effect.
+    case $needed in *.socket) continue ;; esac
+    systemctl --quiet is-failed -- "$needed" || continue
+    said=$(journalctl -b -u "$needed" -o cat --no-pager -n 12 | grep -vF "$needed" | grep -vE '^(Starting|Failed to start) ')
+    printf 'loops\n%s failed: %s\n' "$needed" "$(echo "$said" | tail -n 2 | tr '\n' ' ')"
+    exit
+  done
+fi
 # After a fatal error Go prints the stacks of all goroutines.
 journalctl -b -u "$1" -o cat --no-pager -n 20000 2> /dev/null | awk -v unit="$1" -v again="$again" -v up="$up" '
   /^Starting / { fatal = last = ""; next }
