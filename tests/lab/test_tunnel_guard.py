@@ -89,8 +89,11 @@ def test_the_engine_starts_only_after_the_guard(encrypted):
     bed.do("host2", "printf '#!/bin/sh\\necho nft is broken >&2; exit 1' > /usr/local/sbin/nft")
     bed.do("host2", "chmod +x /usr/local/sbin/nft; systemctl stop docker.socket docker")
     started = host.run(("systemctl", "start", "docker")).ok
-    examined, repaired = bed.fab("doctor"), bed.fab("repair", "--yes")
-    bed.do("host2", f"rm /usr/local/sbin/nft; systemctl --quiet disable {TUNNEL}")
+    try:
+        examined, repaired = bed.fab("doctor"), bed.fab("repair", "--yes")
+    finally:
+        bed.do("host2", "rm /usr/local/sbin/nft")
+    bed.do("host2", f"systemctl --quiet disable {TUNNEL}")
     assert not started
     assert f"{GUARD_UNIT} failed: nft is broken" in examined.out, "and not that the engine hangs"
     assert "nft is broken" in repaired.said, "the script's own error"

@@ -63,6 +63,9 @@ def _unguarded(host: HostFacts) -> Iterator[Finding]:
         lacks = [part for part in tunnel.unguarded if part == "table" and tunnel.closed]
     else:
         lacks = [part for part in GUARD_PARTS if part in tunnel.unguarded]
+    if "table" in lacks:
+        # A watcher that can't write the table comes and goes, and a fault that changes is not reported.
+        lacks = [part for part in lacks if part != "watcher"]
     if lacks:
         seen = f"its guard lacks {', '.join(GUARD_PARTS[part] for part in lacks)}"
         fix = "`fab repair` writes the guard again"

@@ -21,6 +21,11 @@ from .files import ENABLE_UNIT
 from .world import World
 
 ENABLE_GUARD = f"systemctl --quiet enable {GUARD_UNIT}\n"
+TRY_GUARD = f"""\
+# While docker.socket keeps starting a guard that fails, the unit's job would wait behind it for ever.
+systemctl --quiet is-active docker || [ ! -e /etc/systemd/system/docker.service.requires/{GUARD_UNIT} ] ||
+  sh {GUARD} up
+"""
 START = """\
 systemctl reset-failed "$unit" 2> /dev/null || true
 since=$(date +%s)
@@ -42,7 +47,7 @@ echo "$@" > "$file.new" && mv "$file.new" "$file" && exec sh "$guard" up
 
 def install_tunnel(step: InstallTunnel, world: World) -> None:
     words = (word for file in step.files.items() for word in file)
-    world.writers[step.host].do(change_script(ENABLE_UNIT + START + ENABLE_GUARD, UNIT, *words))
+    world.writers[step.host].do(change_script(ENABLE_UNIT + TRY_GUARD + START + ENABLE_GUARD, UNIT, *words))
 
 
 def remove_tunnel(step: RemoveTunnel, world: World) -> None:
