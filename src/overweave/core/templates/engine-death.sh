@@ -12,10 +12,13 @@ if [ ! "$up" ] && journalctl -b -u "$1" -o cat --no-pager -n 3 2> /dev/null | gr
   for needed in $(systemctl show "$1" -p Requires --value); do
     # The socket fails only as an effect.
     case $needed in *.socket) continue ;; esac
-    systemctl --quiet is-failed -- "$needed" || continue
-    said=$(journalctl -b -u "$needed" -o cat --no-pager -n 12 | grep -vF "$needed" | grep -vE '^(Starting|Failed to start) ')
-    printf 'loops\n%s failed: %s\n' "$needed" "$(echo "$said" | tail -n 2 | tr '\n' ' ')"
-    exit
+    # By its journal: each call starts it again, so it is seldom in the state "failed".
+    journalctl -b -u "$needed" -o cat --no-pager -n 60 | awk -v unit="$needed" '
+      /^Starting / { before = last = ""; next }
+      /^(Started|Finished|Mounted) / { cause = ""; next }
+      index($0, unit ": Failed with result") == 1 { cause = unit " failed: " before " " last }
+      !index($0, unit) && !/^Failed to start / { before = last; last = $0 }
+      END { if (cause == "") exit 1; print "loops\n" substr(cause, 1, 2000) }' && exit
   done
 fi
 # After a fatal error Go prints the stacks of all goroutines.
