@@ -256,7 +256,7 @@ class Bed:
         """`fab` in the checkout, on the hosts of the inventory."""
         return self.run(*words, **{"inventory": self.inventory} | more)
 
-    def prove(self, wanted: str, seconds: float = 60) -> None:
+    def prove(self, wanted: str, seconds: float = 60) -> Ran:
         """Until a proof says ``wanted``; if none does, the last one tells why."""
         last: list[Ran] = []
 
@@ -267,6 +267,7 @@ class Bed:
         with suppress(DeadlineExceeded):
             wait_for(proven, seconds, "a proof")
         assert wanted in last[0].ok().out
+        return last[0]
 
     def deploy(self, *words: str, **more: Any) -> Ran:
         return self.fab("deploy-overlay", "--yes", *words, **more)

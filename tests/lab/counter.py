@@ -145,6 +145,8 @@ def counting(
         yield counter
     finally:
         remove = "docker ps -aq --filter name=^count | xargs -r docker rm -fv"
+        # Docker 28 then asks the swarm's leader about the volume, and fails if that runs 20.10.
+        volume = f"docker volume rm -f {SERVER} || [ ! -e /var/lib/docker/volumes/{SERVER} ]"
         for host in hosts:
             if bed.lab.host(host).running:
-                bed.do(host, f"{remove}; docker volume rm -f {SERVER}; docker rmi -f {image}")
+                bed.do(host, f"{remove}; {volume}; docker rmi -f {image}")

@@ -135,6 +135,5 @@ def test_files_of_version_1_get_the_guard_without_a_lost_packet(encrypted, task)
     assert answered == list(range(len(answered)))
     assert leaked(bed, BREAKS["a flushed ruleset, and a rule"]) == []
     # The break may have cut the gossip, and names come back with it.
-    bed.prove(GREEN, 180)
-    assert re.search(CLEAR, bed.fab("validate-overlay").ok().out)
+    assert re.search(CLEAR, bed.prove(GREEN, 180).out)
     assert "tunnel" not in bed.deploy("--dry-run").ok().out
