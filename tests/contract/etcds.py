@@ -11,7 +11,7 @@ from overweave.remote.facts.store import etcd, etcd_keys
 def holds(store):
     """Asserts it all, and leaves nothing in the store."""
     members = {its.id: its for its in etcd.members(store)}
-    told = etcd.look_at_server(store)
+    told = etcd.gather_server(store)
     assert members[told.leader].address == store.leader()
     assert (told.id in members, told.healthy, told.state in ("Leader", "Follower")) == (True, True, True)
     assert told.state == ("Leader" if told.id == told.leader else "Follower")
@@ -34,4 +34,4 @@ def holds(store):
     store.put("contract/empty", b"")
     assert (store.swap("contract/empty", b"", b"1"), store.swap("contract/empty", b"1", None)) == (True, True)
     assert etcd.keys(store, "contract/").kept == {}
-    assert etcd.look_at_server(store).commit_index > told.commit_index
+    assert etcd.gather_server(store).commit_index > told.commit_index

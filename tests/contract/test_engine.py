@@ -8,14 +8,14 @@ import tarfile
 import pytest
 from tests.contract.oci import layout
 
+from overweave.backends.swarm.services.probe import spec as service_spec
 from overweave.core.command import Secret
 from overweave.core.errors import EngineError, UsageError
 from overweave.core.model import PROBE_LABEL, Archive
 from overweave.lab.waiting import wait_for
 from overweave.remote.apply.containers import NO_PROGRAM
 from overweave.remote.apply.networks import NOT_CONNECTED
-from overweave.remote.facts.swarm.nodes import Member, look_at_nodes, parse_member
-from overweave.swarm.services.probe import spec as service_spec
+from overweave.remote.facts.swarm.nodes import Member, gather_nodes, parse_member
 
 IDLE = ["sh", "-c", "exec sleep 600"]
 
@@ -366,7 +366,7 @@ def test_who_begins_a_swarm_is_its_first_manager_and_leads_it(swarm):
     assert (member.state, member.manager, member.address, member.port) == ("active", True, address, 4790)
     assert member.remotes == (f"{address}:2377",)
     assert member.cluster
-    found = look_at_nodes(engine)
+    found = gather_nodes(engine)
     node = found.nodes[member.node]
     assert list(found.nodes) == [member.node]
     assert (node.role, node.availability, node.ready, node.address) == ("manager", "active", True, address)
@@ -404,7 +404,7 @@ def test_who_begins_a_swarm_is_its_first_manager_and_leads_it(swarm):
 def test_an_engine_in_no_swarm_that_is_to_take_one_over_begins_another(swarm):
     engine, address = swarm
     engine.take_over_swarm(address)
-    assert [node.leader for node in look_at_nodes(engine).nodes.values()] == [True]
+    assert [node.leader for node in gather_nodes(engine).nodes.values()] == [True]
 
 
 def test_a_token_that_is_none_lets_nobody_in(swarm):
@@ -419,7 +419,7 @@ def test_a_manager_makes_tokens_and_its_authority_anew(swarm):
     engine, address = swarm
     engine.init_swarm(address, port=4789)
     assert "SWMTKN" not in f"{engine.cluster()}"
-    seen = look_at_nodes(engine)
+    seen = gather_nodes(engine)
     assert seen.cluster.authority
     assert not seen.cluster.rotating
     assert {node.authority for node in seen.nodes.values()} == {seen.cluster.authority}
@@ -428,22 +428,22 @@ def test_a_manager_makes_tokens_and_its_authority_anew(swarm):
     assert not {*old} & {engine.join_token(manager=which) for which in (True, False)}
     with refused(500, "changing the swarm: rpc error: code = Unknown desc = update out of sequence"):
         engine.change_cluster(seen.cluster.version, seen.cluster.spec)
-    now = look_at_nodes(engine).cluster
+    now = gather_nodes(engine).cluster
     anew = {**now.spec, "CAConfig": {**now.spec["CAConfig"], "ForceRotate": 1}}
     engine.change_cluster(now.version, anew)
 
     def renewed():
-        found = look_at_nodes(engine)
+        found = gather_nodes(engine)
         theirs = {node.authority for node in found.nodes.values()}
         return not found.cluster.rotating and theirs == {found.cluster.authority}
 
     wait_for(renewed, 60, "another authority")
-    assert look_at_nodes(engine).cluster.authority != seen.cluster.authority
-    now = look_at_nodes(engine).cluster
+    assert gather_nodes(engine).cluster.authority != seen.cluster.authority
+    now = gather_nodes(engine).cluster
     assert not now.autolock
     locking = {**now.spec, "EncryptionConfig": {"AutoLockManagers": True}}
     engine.change_cluster(now.version, locking)
-    now = look_at_nodes(engine).cluster
+    now = gather_nodes(engine).cluster
     assert now.autolock
     key = engine.unlock_key()
     assert key.reveal().startswith("SWMKEY-1-")
@@ -451,12 +451,12 @@ def test_a_manager_makes_tokens_and_its_authority_anew(swarm):
     assert engine.unlock_key() not in (key, Secret(""))
     with refused(409, "unlocking the swarm: swarm is not locked"):
         engine.unlock_swarm(key)
-    now = look_at_nodes(engine).cluster
+    now = gather_nodes(engine).cluster
     engine.change_cluster(now.version, {**now.spec, "EncryptionConfig": {"AutoLockManagers": False}})
     networks = {n["Id"] for n in engine.networks()}
     engine.take_over_swarm(address)
-    wait_for(lambda: look_at_nodes(engine).leader, 30, "its leader")
-    assert list(look_at_nodes(engine).nodes) == list(seen.nodes)
+    wait_for(lambda: gather_nodes(engine).leader, 30, "its leader")
+    assert list(gather_nodes(engine).nodes) == list(seen.nodes)
     assert {n["Id"] for n in engine.networks()} == networks
 
 
@@ -469,9 +469,9 @@ def test_a_manager_tells_tokens_changes_nodes_and_removes_them(swarm):
     for token in (manager, worker):
         assert token.reveal().startswith("SWMTKN-1-")
         assert "SWMTKN" not in f"{token} {token!r} {[token]}"
-    (node,) = look_at_nodes(engine).nodes.values()
+    (node,) = gather_nodes(engine).nodes.values()
     engine.change_node(node.id, node.version, {**node.spec, "Availability": "drain"})
-    (now,) = look_at_nodes(engine).nodes.values()
+    (now,) = gather_nodes(engine).nodes.values()
     assert (now.availability, now.role) == ("drain", "manager")
     assert now.version > node.version
     with refused(

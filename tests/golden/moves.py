@@ -10,6 +10,7 @@ import copy
 from dataclasses import dataclass, field, replace
 
 from overweave.core.model import ANCHOR_LABEL, SPEC_LABEL
+from overweave.hosts.migrate.turn import Site
 from overweave.remote.facts.attachments import Attachment
 from overweave.remote.facts.before import MOVE
 from overweave.remote.facts.boot_unit import BootUnit
@@ -37,7 +38,6 @@ from overweave.remote.steps import (
     WriteFile,
     WriteSecret,
 )
-from overweave.swarm.migrate.turn import Site
 
 from .site import inventory_of
 

@@ -14,12 +14,12 @@ from datetime import UTC, datetime
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from itertools import permutations
 
+from overweave.backends import choice as backend
+from overweave.backends.cluster_store import agent as store_agent
 from overweave.core.command import Secret
 from overweave.core.model import ANCHOR_LABEL, AUTO, ETCD, MTU_OPTION
 from overweave.inventory import load
-from overweave.overlay import backend
 from overweave.overlay.addresses import ENGINE_PORT
-from overweave.overlay.cluster_store import agent as store_agent
 from overweave.overlay.tunnel.interface import settle_tunnel
 from overweave.remote import certificates
 from overweave.remote.certificates import Issuer

@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
+from overweave.hosts.migrate.losses import refusals_for_losses
 from overweave.remote.facts.engine import Container, NetworkFact
 from overweave.remote.facts.swarm.contents import Contents, Service
 from overweave.remote.facts.swarm.nodes import Node, SwarmFacts
-from overweave.swarm.migrate.losses import refusals_for_losses
 
 from .test_moves import in_swarm, movers
 

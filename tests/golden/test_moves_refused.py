@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from overweave.hosts.migrate.preflight import findings, pool
 from overweave.remote.facts.swarm.migration import Overlay, Pool
 from overweave.remote.facts.swarm.nodes import Member
-from overweave.swarm.migrate.preflight import findings, pool
 
 from . import moves
 from .test_moves import movers

@@ -17,12 +17,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from overweave.backends.cluster_store.preflight import store
+from overweave.backends.cluster_store.teardown import teardown
 from overweave.core.errors import FleetError, OverweaveError
 from overweave.core.findings import refusals
 from overweave.hosts import destroy
-from overweave.overlay.cluster_store.teardown import teardown
 from overweave.overlay.plan import plan_deployment
-from overweave.overlay.preflight import store
 from overweave.overlay.tunnel.phases import remove_unused
 from overweave.remote.steps import RestartEngine
 

@@ -14,18 +14,18 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.unit.remote.facts.test_host import TOLD, Asked
 
+from overweave.backends.cluster_store.teardown import teardown
 from overweave.cli.report import data, terminal, text
 from overweave.core.command import Secret
 from overweave.core.errors import ConnectionProblem, EngineError, OverweaveError, StoreError
 from overweave.core.model import Access, Fleet, Host
-from overweave.overlay.cluster_store.teardown import teardown
 from overweave.overlay.plan import plan_deployment
 from overweave.overlay.status import summarize
 from overweave.remote.clients import http
 from overweave.remote.clients.consul import ConsulHttp
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.host import look_at_host
+from overweave.remote.facts.host import gather_host
 
 HOST = Host("web1", Access("10.0.0.1"))
 
@@ -230,7 +230,7 @@ def facts_or_error(told, its_engine):
     reader.engine = its_engine
     fleet = Fleet((reader.host,))
     with contextlib.suppress(OverweaveError):
-        facts = FleetFacts(fleet, {"web1": look_at_host(reader)})
+        facts = FleetFacts(fleet, {"web1": gather_host(reader)})
         state = summarize(facts)
         json.dumps(data.state(state))
         terminal.SafeConsole(file=io.StringIO()).print(text.state(state))

@@ -10,7 +10,7 @@ import pytest
 from tests.lab.bed import CURL, DROP_IN, GREEN, NET, NOTHING_TO_DO, as_made, directed, load
 from tests.lab.pages import walk
 
-from overweave.store.backup import file as backup_file
+from overweave.backends.cluster_store.backup import file as backup_file
 
 pytestmark = pytest.mark.lab
 

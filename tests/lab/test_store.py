@@ -12,8 +12,8 @@ import pytest
 from tests.lab.bed import CURL, GREEN, NET, NOTHING_TO_DO, differences, directed, load
 from tests.lab.test_doctor import HOSTS, alive, remove_all, start_all
 
+from overweave.backends.cluster_store.backup import file as backup_file
 from overweave.lab.waiting import wait_for
-from overweave.store.backup import file as backup_file
 
 pytestmark = pytest.mark.lab
 

@@ -8,17 +8,17 @@ import pytest
 from tests.unit.overlay.doctor.swarmed import SwarmOverlay
 from tests.unit.sessions import Fleet
 
+from overweave.backends.swarm.services import probe as services
+from overweave.backends.swarm.services.matrix import HOST_PORT, MESH_PORT, ROBIN, VIRTUAL, ServiceProof
+from overweave.backends.swarm.services.site import site_of
 from overweave.core.declared_networks import WantedNetwork
 from overweave.core.errors import Refused
 from overweave.networks.declared import run as declared_run
-from overweave.overlay import look as overlay_look
+from overweave.overlay import gather as overlay_look
 from overweave.overlay import validate
 from overweave.overlay.proof.choice import Choice
 from overweave.overlay.proof.matrix import Verdict
 from overweave.remote.steps import CreateNetwork, Stage, make_plan
-from overweave.swarm.services import probe as services
-from overweave.swarm.services.matrix import HOST_PORT, MESH_PORT, ROBIN, VIRTUAL, ServiceProof
-from overweave.swarm.services.site import site_of
 
 OPENS = "`docker node update --availability active host2` on host1"
 

@@ -8,9 +8,9 @@ import pytest
 from tests.golden.test_plans import IN_A_SWARM, deployed, inventory_of
 from tests.unit.overlay.doctor.swarmed import SwarmOverlay
 
+from overweave.backends.swarm import leave as leave_swarm
+from overweave.backends.swarm import nodes as swarm_nodes
 from overweave.core.errors import Refused
-from overweave.hosts import leave_swarm
-from overweave.overlay.swarm_mode import nodes as swarm_nodes
 
 
 def ubuntus():

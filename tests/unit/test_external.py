@@ -10,15 +10,15 @@ import pytest
 from tests.contract.fakes import FakeHost, FakeStore
 from tests.golden.site import Site, inventory_of
 
+from overweave.backends.cluster_store.backup import restore as store_look
+from overweave.backends.cluster_store.preflight import external_store
 from overweave.core.errors import Refused, StoreError
 from overweave.core.model import Access, Fleet, Host, Store
-from overweave.overlay.preflight import external_store
 from overweave.overlay.preflight.needed_ports import GOSSIP, needs
 from overweave.overlay.status import summarize
 from overweave.remote.facts.engine_proxy import EngineProxy
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.store.external import External, look_at_external_store
-from overweave.store.backup import restore as store_look
+from overweave.remote.facts.store.external import External, gather_external_store
 
 THEIRS = Store(external="10.9.9.9", port=8501)
 GOOD = External("", "10.9.9.9:8300", "1.8.7")
@@ -43,16 +43,16 @@ class Private(FakeStore):
 
 
 def test_how_it_looks_from_a_host(host):
-    assert look_at_external_store(host, FakeStore(), THEIRS) == External("", "127.0.0.1:8300", "1.8.7")
-    assert look_at_external_store(host, Private(), THEIRS) == External("", "127.0.0.1:8300")
-    assert look_at_external_store(host, FakeStore(up=False), THEIRS) == External()
-    assert look_at_external_store(host, Closed(), THEIRS) == External(
+    assert gather_external_store(host, FakeStore(), THEIRS) == External("", "127.0.0.1:8300", "1.8.7")
+    assert gather_external_store(host, Private(), THEIRS) == External("", "127.0.0.1:8300")
+    assert gather_external_store(host, FakeStore(up=False), THEIRS) == External()
+    assert gather_external_store(host, Closed(), THEIRS) == External(
         "", "127.0.0.1:8300", "", "403 Forbidden"
     )
     (host.root / "shown").write_text("Environment=HTTP_PROXY=http://10.0.0.8:3128\n")
-    assert look_at_external_store(host, FakeStore(), THEIRS).proxy == EngineProxy("http://10.0.0.8:3128")
+    assert gather_external_store(host, FakeStore(), THEIRS).proxy == EngineProxy("http://10.0.0.8:3128")
     host.listens.clear()
-    assert look_at_external_store(host, FakeStore(), THEIRS) == External(
+    assert gather_external_store(host, FakeStore(), THEIRS) == External(
         "no connection to 10.9.9.9 port 8501 from the host: refused"
     )
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from overweave.backends import choice as backend
+from overweave.backends.choice import Abilities
 from overweave.cli.report import data, text
 from overweave.core.errors import Refused
-from overweave.overlay import backend
-from overweave.overlay.backend import Abilities
-from overweave.overlay.look import look
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.preflight import advisories
 from overweave.overlay.preflight.engine_settings import FORBIDDING_SWARM
 
@@ -31,7 +31,7 @@ def backends(
     Example: fab backends -H host1,host2
     """
     with run.session(c, **hosts, goes_on=True) as session:
-        facts = session.look(lambda: look(session))
+        facts = session.look(lambda: gather_facts(session))
         abilities = backend.abilities(session.fleet, facts.hosts, advisories.engines(facts))
         run.show(text.backends(abilities), data.backends(abilities), json, session.not_asked)
         if not abilities.fits:

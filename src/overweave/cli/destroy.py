@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
+from overweave.backends.swarm.staying import describe_staying
 from overweave.cli.report import text
 from overweave.core.errors import OverweaveError, Refused, Unreachable, UsageError
 from overweave.core.model import Fleet, Host
@@ -17,7 +18,6 @@ from overweave.inventory.hosts_option import parse_host
 from overweave.networks.declared.removal import without_listed
 from overweave.overlay.bench.untune import make_untuning
 from overweave.overlay.restarts import told_of_deleted
-from overweave.overlay.swarm_mode.staying import describe_staying
 from overweave.remote.steps import Plan
 
 from . import fleet
@@ -66,7 +66,7 @@ def destroy_overlay(
         ) as session,
     ):
         make = partial(destroy_dead.make_teardown, dead=gone)
-        facts = destroy.look_at_overlay(session)
+        facts = destroy.gather_overlay(session)
         plan = make(session, facts)
         plan = Plan(make_untuning(session, session.fleet.names).stages + plan.stages)
         if not plan:

@@ -12,8 +12,8 @@ from overweave.cli.report import matrix as matrix_text
 from overweave.cli.report import text
 from overweave.core.findings import Severity
 from overweave.overlay import changes, rolling_restart
-from overweave.overlay.look import look
-from overweave.overlay.look_closer import look_at_machines
+from overweave.overlay.gather import gather_facts
+from overweave.overlay.gather_details import gather_machines
 from overweave.overlay.preflight import advisories
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
@@ -34,7 +34,7 @@ def restart_engines(
     with run.session(
         c, inventory, progress=progress, task="rolling-engine-restart", only_looks=dry_run
     ) as session:
-        plans = rolling_restart.make_rolling_restart(session, look(session))
+        plans = rolling_restart.make_rolling_restart(session, gather_facts(session))
         if dry_run:
             show(plans, session)
             return
@@ -54,12 +54,12 @@ def upgrade_engines(
     `restart_engines`, and before the first host if the overlay is already red."""
     progress = run.Progress()
     with run.session(c, inventory, progress=progress, task="engine-upgrade", only_looks=dry_run) as session:
-        facts = look(session)
+        facts = gather_facts(session)
         plans = rolling_restart.make_rolling_upgrade(session, facts, by, to)
         if not plans:
             text.console().print(f"nothing to do: all engines are Docker {to}")
             return
-        known = advisories.of_upgrade(replace(facts, machines=look_at_machines(session, facts)), to)
+        known = advisories.of_upgrade(replace(facts, machines=gather_machines(session, facts)), to)
         for finding in known:
             text.console().print(Text(finding.line))
         if dry_run:
@@ -78,7 +78,7 @@ def _carry_out(plans: Iterable[Plan], session: Session, progress: run.Progress, 
     one_by_one(
         plans,
         act=lambda plan: apply(plan, changes.world(session)),
-        proven=lambda: changes.proven(session, look(session)),
+        proven=lambda: changes.proven(session, gather_facts(session)),
         progress=progress,
         yes=yes,
     )

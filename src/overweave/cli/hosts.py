@@ -9,6 +9,7 @@ from pathlib import Path
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from overweave.backends.swarm.succession import promoted
 from overweave.cli.report import data, text
 from overweave.cli.report import hosts as host_data
 from overweave.cli.report import matrix as matrix_text
@@ -17,7 +18,6 @@ from overweave.core.model import Fleet, Host
 from overweave.hosts import add, remove, remove_dead
 from overweave.hosts import replace as hosts_replace
 from overweave.hosts.change import Change
-from overweave.hosts.succession import promoted
 from overweave.inventory.decode import decode_text
 from overweave.inventory.hosts_option import parse_host
 from overweave.inventory.yaml_text import lines_of

@@ -44,7 +44,7 @@ def init(
     Example: fab init -H host1,host2
     """
     from overweave.cli.report import inventory as inventory_text
-    from overweave.overlay.look import look
+    from overweave.overlay.gather import gather_facts
 
     shown = dry_run or to == output_files.STDOUT
     path = Path(to)
@@ -60,7 +60,7 @@ def init(
                 "the hosts come from an inventory that lists networks, which this would leave out",
                 hint="that one is whole already; or name its hosts by their addresses with -H, without it",
             )
-        facts = look(session)
+        facts = gather_facts(session)
         content = inventory_text.inventory(wanted, session.fleet, facts)
     if shown:
         sys.stdout.write(content)

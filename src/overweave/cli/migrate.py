@@ -82,8 +82,8 @@ def move(
 ) -> None:
     """Show the turns, ask, and carry them out. Raises `Exit` if a proof is red."""
     from overweave.cli.report import migrate_data, migrate_text
-    from overweave.swarm.migrate import run as migrate_run
-    from overweave.swarm.migrate.turn import Turn
+    from overweave.hosts.migrate import run as migrate_run
+    from overweave.hosts.migrate.turn import Turn
 
     migration = migrate_run.make_migration(session, to)
     shown = migrate_text.turns(migration.findings, migration.turns, session.fleet.names)
@@ -118,7 +118,7 @@ def take_away(
 ) -> None:
     """Show the plan, ask, and remove the store. Raises `Exit` if the proof is red."""
     from overweave.cli.report import migrate_data
-    from overweave.swarm.migrate import run as migrate_run
+    from overweave.hosts.migrate import run as migrate_run
 
     plan = migrate_run.make_finish(session)
     shown = text.plan(plan, session.fleet.names)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from overweave.backends.swarm import replace_address as replacing
 from overweave.cli.report import data, text
 from overweave.core.errors import UsageError
-from overweave.hosts import replace_address as replacing
-from overweave.overlay.look import look
+from overweave.overlay.gather import gather_facts
 from overweave.remote.steps import some
 
 from . import output_files
@@ -45,7 +45,7 @@ def replace_address(
         names = session.fleet.names
         if host not in names:
             raise UsageError(f"there is no host {host}", hint=f"the hosts are {some(names)}")
-        plan = replacing.make_plan(session, look(session), host)
+        plan = replacing.make_plan(session, gather_facts(session), host)
         if dry_run or not plan:
             run.show(text.plan(plan, names), data.plan(plan), json)
             return

@@ -47,9 +47,9 @@ def prove_services(
     Example: fab prove-services -H host1,host2
     """
     # Here, and not above: every other command would wait for these imports at its start.
+    from overweave.backends.swarm.services import existing, large
+    from overweave.backends.swarm.services import run as services_run
     from overweave.cli.report import services_data, services_text
-    from overweave.swarm.services import existing, large
-    from overweave.swarm.services import run as services_run
 
     names = [name for word in (service or "").split(",") if (name := word.strip())]
     if service is not None and (all or not names):

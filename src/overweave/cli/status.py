@@ -12,7 +12,7 @@ from overweave.cli.report import data, not_asked, text, verdict
 from overweave.core.errors import Refused
 from overweave.core.not_asked import NotAsked
 from overweave.core.parallel import each
-from overweave.overlay.look import await_engines, look, look_for_consul
+from overweave.overlay.gather import await_engines, gather_facts, gather_for_consul
 from overweave.overlay.status import summarize
 from overweave.remote.facts import audit_log
 
@@ -39,7 +39,7 @@ def status(
     Example: fab status -H host1,host2
     """
     with run.session(c, **hosts, goes_on=True) as session:
-        facts = session.look(lambda: look(session))
+        facts = session.look(lambda: gather_facts(session))
         state, missing = summarize(facts), session.not_asked or NotAsked()
         if missing:
             # A member that seems unknown is most likely a host that does not answer.
@@ -110,7 +110,7 @@ def consul_ui(
     Example: fab consul-ui -H host1
     """
     with run.session(c, **hosts, goes_on=True) as session:
-        facts = session.look(lambda: look_for_consul(session))
+        facts = session.look(lambda: gather_for_consul(session))
         host = session.hosts[session.fleet.store_host.name]
         store = session.fleet.store
         if store.external:

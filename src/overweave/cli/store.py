@@ -8,22 +8,22 @@ from invoke.exceptions import Exit
 from rich.console import Group
 from rich.text import Text
 
+from overweave.backends.cluster_store import store_facts as store_look
+from overweave.backends.cluster_store.backup import file as backup_file
+from overweave.backends.cluster_store.backup import on_hosts
+from overweave.backends.cluster_store.backup import restore as backup_restore
+from overweave.backends.cluster_store.backup import save as backup_save
+from overweave.backends.cluster_store.backup.format import Backup
+from overweave.backends.cluster_store.rebuild import run as rebuild_run
 from overweave.cli.report import data, store_data, store_text, text
 from overweave.cli.report import matrix as matrix_text
 from overweave.overlay import changes
 from overweave.overlay.doctor.fault import Checkup
-from overweave.overlay.look import look_for_store
+from overweave.overlay.gather import gather_for_store
 from overweave.overlay.session import Session
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan
-from overweave.store import look as store_look
-from overweave.store.backup import file as backup_file
-from overweave.store.backup import on_hosts
-from overweave.store.backup import restore as backup_restore
-from overweave.store.backup import save as backup_save
-from overweave.store.backup.format import Backup
-from overweave.store.rebuild import run as rebuild_run
 
 from . import session as run
 from .doctor import UNHEALTHY
@@ -139,7 +139,7 @@ def store_backup(
 
 
 def _saved(session: Session) -> Backup:
-    look_for_store(session)
+    gather_for_store(session)
     return backup_save.save(session)
 
 

@@ -7,21 +7,21 @@ from pathlib import Path
 
 from rich.text import Text
 
+from overweave.backends.cluster_store import gossip_key
+from overweave.backends.swarm import rotate as of_swarm
 from overweave.cli.report import data, text
 from overweave.core.command import Secret
 from overweave.core.errors import Refused, UsageError
 from overweave.core.files import write_atomically
 from overweave.overlay import changes
 from overweave.overlay import deploy as pipeline
-from overweave.overlay.look import look, look_for_consul
+from overweave.overlay.gather import gather_facts, gather_for_consul
 from overweave.overlay.proof.place import refuse_without_network
 from overweave.overlay.session import Session, refuse_without_consul
 from overweave.overlay.tunnel.keys import replace_keys
 from overweave.remote import certificates
 from overweave.remote.apply.run import apply
 from overweave.remote.steps import Plan
-from overweave.store import gossip_key
-from overweave.swarm import rotate as of_swarm
 
 from . import fleet, output_files
 from . import session as run
@@ -53,7 +53,7 @@ def rotate_gossip_key(
         c,
         hosts,
         "rotate-gossip-key",
-        lambda session: gossip_key.gossip_key(look_for_consul(session)),
+        lambda session: gossip_key.gossip_key(gather_for_consul(session)),
         "the gossip key is replaced on all agents of the store",
         dry_run=dry_run,
         json=json,
@@ -96,7 +96,7 @@ def rotate_certificates(
     with run.session(
         c, **hosts, progress=progress, task="rotate-certificates", only_looks=dry_run
     ) as session:
-        facts = look(session)
+        facts = gather_facts(session)
         keys = replace_keys(facts)
         if session.fleet.in_swarm or keys:
             # Begin nothing that could not be proven afterwards.
@@ -109,7 +109,7 @@ def rotate_certificates(
                 return
             text.console(stderr=files.on_stdout).print(shown)
             apply(plan, changes.world(session))
-            matrix = changes.proven(session, look(session))
+            matrix = changes.proven(session, gather_facts(session))
             conclude(matrix, files, progress, changed=True, plan=data.plan(plan)["stages"])
             return
         if keys and session.fleet.store.in_etcd:
@@ -145,7 +145,7 @@ def store_token(c: FleetContext, file: str, hosts: OptionGroup = HOSTS) -> None:
     """
     path = new_file(file)
     with run.session(c, **hosts, goes_on=True) as session:
-        facts = session.look(lambda: look_for_consul(session))
+        facts = session.look(lambda: gather_for_consul(session))
         known = (host.credentials.known for host in facts.hosts.values())
         token = next(
             (credentials.management for credentials in known if credentials and credentials.management), None

@@ -9,16 +9,16 @@ from invoke.exceptions import Exit
 from rich.console import Group
 from rich.text import Text
 
+from overweave.backends.cluster_store.backup import file as backup_file
+from overweave.backends.cluster_store.backup.format import Backup
+from overweave.backends.cluster_store.servers import run as servers_run
+from overweave.backends.cluster_store.servers.run import AddServers, Planned, RemoveServer, ReplaceServer
 from overweave.cli.report import matrix as matrix_text
 from overweave.cli.report import store_data, store_text, text
 from overweave.core.errors import UsageError
 from overweave.overlay import changes
-from overweave.overlay.look import look
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.session import Session
-from overweave.store.backup import file as backup_file
-from overweave.store.backup.format import Backup
-from overweave.store.servers import run as servers_run
-from overweave.store.servers.run import AddServers, Planned, RemoveServer, ReplaceServer
 
 from . import fleet
 from . import session as run
@@ -245,7 +245,7 @@ def recover_quorum(
         if dry_run:
             text.console().print("nothing to do: the store has all servers that it is to have")
             return
-        matrix = changes.proven(session, look(session))
+        matrix = changes.proven(session, gather_facts(session))
         text.console().print(matrix_text.matrix(matrix, text.width()))
         if matrix.failed:
             raise Exit("overweave: the store is back, and the overlay is not green", code=NOT_PROVEN)

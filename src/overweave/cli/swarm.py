@@ -8,15 +8,14 @@ from invoke.exceptions import Exit
 from rich.console import Group
 from rich.text import Text
 
+from overweave.backends.swarm import lost_quorum, managers
+from overweave.backends.swarm import rotate as of_swarm
 from overweave.cli.report import data, text
 from overweave.cli.report import matrix as matrix_text
 from overweave.core.model import ALL_AT_ONCE
 from overweave.overlay import changes, deploy
-from overweave.overlay.look import look_for_swarm
-from overweave.overlay.swarm_mode import managers
+from overweave.overlay.gather import gather_for_swarm
 from overweave.remote.apply.run import apply
-from overweave.swarm import lost_quorum
-from overweave.swarm import rotate as of_swarm
 
 from . import overlay
 from . import session as run
@@ -47,7 +46,7 @@ def rotate_join_tokens(
         c,
         hosts,
         "rotate-join-tokens",
-        lambda session: of_swarm.join_tokens(look_for_swarm(session)),
+        lambda session: of_swarm.join_tokens(gather_for_swarm(session)),
         "the join tokens are replaced: old ones no longer work",
         dry_run=dry_run,
         json=json,
@@ -66,7 +65,7 @@ def swarm_unlock_key(c: FleetContext, file: str, hosts: OptionGroup = HOSTS) -> 
     """
     path = new_file(file)
     with run.session(c, **hosts, goes_on=True) as session:
-        at = managers.host_that_knows_key(session.look(lambda: look_for_swarm(session)))
+        at = managers.host_that_knows_key(session.look(lambda: gather_for_swarm(session)))
         write_secret(path, session.hosts[at].engine.unlock_key())
         message = f"{file}: the key that unlocks the swarm's managers, which only you can read"
         run.show(Text(message), {}, None, session.not_asked)
@@ -93,7 +92,7 @@ def unlock_swarm(
     """
     kept = read_secret(Path(key)) if key else None
     with run.session(c, **hosts, task="unlock-swarm", only_looks=dry_run) as session:
-        plan = managers.plan_unlock(look_for_swarm(session), kept)
+        plan = managers.plan_unlock(gather_for_swarm(session), kept)
         shown = text.plan(plan, session.fleet.names) if plan else Text("nothing to do: no manager is locked")
         if plan and not dry_run:
             apply(plan, changes.world(session))
@@ -122,7 +121,7 @@ def rotate_unlock_key(
         c,
         hosts,
         "rotate-unlock-key",
-        lambda session: managers.plan_key_renewal(look_for_swarm(session)),
+        lambda session: managers.plan_key_renewal(gather_for_swarm(session)),
         "the unlock key is replaced: save the new one with `fab swarm-unlock-key FILE`",
         dry_run=dry_run,
         json=json,

@@ -8,7 +8,7 @@ from rich.text import Text
 from overweave.cli.report import data, text
 from overweave.core.errors import Refused
 from overweave.hosts import leave_tunnel as leaving
-from overweave.overlay.look import look
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.place import refuse_without_network
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.keys import replace_keys
@@ -58,7 +58,7 @@ def leave_tunnel(
                 "the inventory asks for the tunnel, so the next deployment would bring it back",
                 hint="remove `underlay:` from the inventory first",
             )
-        facts = look(session)
+        facts = gather_facts(session)
         plan, first = leaving.make_plan(session, facts, batches), leaving.describe_new_addresses(facts)
         shown = Group(*([Text(first)] if first else []), text.plan(plan, session.fleet.names))
         if dry_run or not plan:
@@ -85,7 +85,7 @@ def rotate_tunnel_keys(
     """
 
     def planned(session: Session) -> Plan:
-        facts = look(session)
+        facts = gather_facts(session)
         if not (plan := replace_keys(facts)):
             raise Refused("these hosts have no tunnel", hint="`fab deploy-overlay --encrypt` makes one")
         refuse_without_network(session, facts)

@@ -54,14 +54,16 @@ MOVED: dict[str, tuple[str, ...]] = {
     "report.matrix_text": ("cli.report.matrix",),
     "report.store_text": ("cli.report.store_text",),
     "report.text": ("cli.report.text",),
-    "session": ("overlay.session", "overlay.look"),
+    "session": ("overlay.session", "overlay.gather"),
     "state": ("overlay.status",),
     "steps": ("remote.steps",),
-    "store_changes": ("store.servers.run", "store.servers.former"),
-    "swarm_recovery": ("swarm.lost_quorum",),
+    "store_changes": ("backends.cluster_store.servers.run", "backends.cluster_store.servers.former"),
+    "swarm_recovery": ("backends.swarm.lost_quorum",),
     "waiting": ("core.waiting",),
 }
 """The former modules, and the modules that have their names now; none for a former package."""
+RENAMED = {"session": {"look": "gather_facts"}}
+"""Former names in these modules, and what they are called now."""
 
 
 class FormerPaths(Loader):
@@ -77,12 +79,14 @@ class FormerPaths(Loader):
         """Python makes an ordinary module."""
 
     def exec_module(self, module: ModuleType) -> None:
-        places = [f"{PACKAGE}.{place}" for place in MOVED[module.__name__.removeprefix(f"{PACKAGE}.")]]
+        former = module.__name__.removeprefix(f"{PACKAGE}.")
+        places = [f"{PACKAGE}.{place}" for place in MOVED[former]]
         if places:
             warnings.warn(f"{module.__name__} is now {', '.join(places)}", DeprecationWarning, stacklevel=2)
         for place in places:
             names = vars(importlib.import_module(place))
             vars(module).update({name: value for name, value in names.items() if not name.startswith("_")})
+        vars(module).update({old: getattr(module, new) for old, new in RENAMED.get(former, {}).items()})
 
 
 def install() -> None:

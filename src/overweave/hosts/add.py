@@ -41,5 +41,5 @@ def add(session: Session, names: Collection[str], before: Before) -> Change:
     if deployment.plan:
         # An engine writes no rows for a new container if it still remembers an earlier one with the same
         # address and VTEP, even one on another machine (measured). The first packets hide that.
-        repair.mend_rows(session, changes.world(session))
+        repair.repair_entries(session, changes.world(session))
     return Change(deployment.plan, deployment.done, "", deployment.matrix)

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
+from overweave.backends.cluster_store import leave as leave_cluster_store
+from overweave.backends.cluster_store.leave import Known
+from overweave.backends.swarm.succession import promoted
 from overweave.core.errors import OverweaveError, Refused, refuse
 from overweave.core.findings import refusals
 from overweave.networks.declared.removal import carries_listed, departing
 from overweave.overlay import changes
 from overweave.overlay.doctor import examine
-from overweave.overlay.look import look
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.plan import BACKENDS
 from overweave.overlay.preflight.migration import under_way
 from overweave.overlay.proof.matrix import Matrix
@@ -25,10 +28,6 @@ from overweave.remote.facts.store import consul as store_facts
 from overweave.remote.facts.store.consul import Member
 from overweave.remote.facts.store.records import NODES
 from overweave.remote.steps import Plan, Stage
-
-from . import leave_cluster_store
-from .leave_cluster_store import Known
-from .succession import promoted
 
 ROUNDS = 4
 """Plans in a row until no host knows the removed one any more: a late packet can bring rows back."""
@@ -48,9 +47,9 @@ class Change:
     matrix: Matrix | None
 
 
-def look_live(session: Session) -> Live:
+def gather_live(session: Session) -> Live:
     """The live state of all hosts. Raises `Refused` while a migration is under way."""
-    live = examine.look_at_all(session)
+    live = examine.gather_all(session)
     refuse(refusals(under_way(live.facts)))
     return live
 
@@ -60,7 +59,7 @@ def listed_networks(session: Session, live: Live, name: str) -> tuple[Stage, ...
     are on them that Overweave did not connect."""
     if not carries_listed(live.facts.hosts[name]):
         return ()
-    host_networks = networks.look_at_networks(session.hosts[name], devices=False)
+    host_networks = networks.gather_networks(session.hosts[name], devices=False)
     reconciliation = departing(live.facts, host_networks, leave_cluster_store.WHY)
     refuse(reconciliation.refused)
     return reconciliation.plan.stages
@@ -118,7 +117,7 @@ def prove_others(session: Session, names: Sequence[str], change: Change) -> Chan
         fleet=replace(session.fleet, hosts=tuple(hosts)),
         hosts={name: session.hosts[name] for name in names},
     )
-    facts = look(rest)
+    facts = gather_facts(rest)
     if BACKENDS[rest.fleet.backend](facts):
         session.progress("", "`fab deploy-overlay` has work on the other hosts: see `fab plan-overlay`")
     engines = [host.engine for host in facts.hosts.values()]

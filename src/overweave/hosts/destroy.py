@@ -5,6 +5,13 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Sequence
 
+from overweave.backends.cluster_store import teardown as store_teardown
+from overweave.backends.cluster_store.placement import servers_known_to
+from overweave.backends.cluster_store.preflight import store
+from overweave.backends.swarm import deploy as swarm
+from overweave.backends.swarm import staying
+from overweave.backends.swarm import teardown as swarm_teardown
+from overweave.backends.swarm.nodes import foreign_nodes, member_of
 from overweave.core.command import query
 from overweave.core.errors import EngineSilent, FleetError, OverweaveError, Refused, refuse
 from overweave.core.findings import refusals
@@ -13,19 +20,13 @@ from overweave.core.parallel import each
 from overweave.networks.declared.removal import carries_listed, removal, without_listed
 from overweave.overlay.addresses import addresses
 from overweave.overlay.changes import world
-from overweave.overlay.cluster_store import teardown as store_teardown
-from overweave.overlay.cluster_store.placement import servers_known_to
 from overweave.overlay.deploy import ROUNDS, still_different
-from overweave.overlay.look import look
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.occupied import in_use, unreached
 from overweave.overlay.outage import own_addresses
-from overweave.overlay.preflight import migration, store
+from overweave.overlay.preflight import migration
 from overweave.overlay.proof.noted import forget_proof
 from overweave.overlay.session import Session
-from overweave.overlay.swarm_mode import deploy as swarm
-from overweave.overlay.swarm_mode import staying
-from overweave.overlay.swarm_mode import teardown as swarm_teardown
-from overweave.overlay.swarm_mode.nodes import foreign_nodes, member_of
 from overweave.overlay.tunnel.phases import remove_unused
 from overweave.remote.apply.run import apply
 from overweave.remote.facts import networks
@@ -40,11 +41,11 @@ ON_ITS_OWN = f"rm {DROP_IN_FOLDER}/*-overweave.conf; systemctl daemon-reload; sy
 """The command that lets an engine go on without a store that does not answer (measured with 20.10.5)."""
 
 
-def look_at_overlay(session: Session) -> FleetFacts:
-    """As `look`. The error about engines that hang says how to let them go on, if they may wait for their
+def gather_overlay(session: Session) -> FleetFacts:
+    """As `gather_facts`. The error about engines that hang says how to let them go on, if they may wait for their
     store."""
     try:
-        return look(session)
+        return gather_facts(session)
     except OverweaveError as e:
         silent = [error for error in unanswered(e).values() if isinstance(error, EngineSilent)]
         for error in silent:
@@ -133,7 +134,7 @@ def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFac
         return Plan(), facts
     networks_of_hosts = each(
         session.fleet.names,
-        lambda name: networks.look_at_networks(session.hosts[name], devices=False),
+        lambda name: networks.gather_networks(session.hosts[name], devices=False),
         cancel=session.cancel,
     ).all()
     reconciliation = removal(
@@ -152,6 +153,6 @@ def tear_down(session: Session, plan: Plan, make: Callable[[Session, FleetFacts]
         if not left:
             return
         apply(left, world(session))
-        left = make(session, look_at_overlay(session))
+        left = make(session, gather_overlay(session))
     if left:
         raise still_different(left)

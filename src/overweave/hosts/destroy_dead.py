@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from overweave.backends.cluster_store.teardown import store_stays
+from overweave.backends.swarm import deploy as swarm
+from overweave.backends.swarm import lost_quorum
+from overweave.backends.swarm.managers import locked_managers
+from overweave.backends.swarm.staying import joined_by_deployment
 from overweave.core.errors import Refused, refuse
 from overweave.core.model import Host
 from overweave.overlay import occupied
 from overweave.overlay.answering import answering
-from overweave.overlay.cluster_store.teardown import store_stays
 from overweave.overlay.session import Session
-from overweave.overlay.swarm_mode import deploy as swarm
-from overweave.overlay.swarm_mode.managers import locked_managers
-from overweave.overlay.swarm_mode.staying import joined_by_deployment
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RemoveNode, some
-from overweave.swarm import lost_quorum
 
 from . import destroy, remove_dead
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from overweave.backends.swarm import replace_address
 from overweave.core.errors import Refused, refuse
 from overweave.core.findings import refusals
 from overweave.core.model import Batch
 from overweave.overlay import changes
 from overweave.overlay.addresses import underlay_addresses
 from overweave.overlay.deploy import deploy
-from overweave.overlay.look import look
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.network import existing_overlay, underlay_mtu
 from overweave.overlay.preflight.migration import under_way
 from overweave.overlay.proof.matrix import Matrix
@@ -23,7 +24,6 @@ from overweave.remote.apply.run import apply
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage, some
 
-from . import replace_address
 from .change import Before
 
 
@@ -95,13 +95,13 @@ def leave_tunnel(session: Session, facts: FleetFacts, batch: Batch, before: Befo
         stages += plan.stages
         if matrix.failed:
             return Plan(tuple(stages)), matrix
-    facts = look(session) if stages else facts
+    facts = gather_facts(session) if stages else facts
     # One after the other: the move can be taken back only while the tunnel is there.
     for plan in filter(None, (move_out(facts, batch), remove(facts, facts.fleet.names))):
         apply(plan, changes.world(session))
         stages += plan.stages
     session.fleet = replace(session.fleet, tunnel=None)
-    return Plan(tuple(stages)), changes.proven(session, look(session))
+    return Plan(tuple(stages)), changes.proven(session, gather_facts(session))
 
 
 def _mtu_in_use(facts: FleetFacts) -> int:
@@ -116,6 +116,6 @@ def _give_own_address(session: Session, name: str, before: Before) -> tuple[Plan
     if not fleet.in_swarm:
         done = deploy(session, before=before)
         return done.plan, done.matrix or changes.proven(session, done.facts)
-    plan = replace_address.make_plan(session, look(session), name)
+    plan = replace_address.make_plan(session, gather_facts(session), name)
     before(plan)
     return plan, replace_address.carry_out(session, plan)

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
+from overweave.backends.cluster_store import leave as leave_cluster_store
+from overweave.backends.cluster_store import obstacles as hosts_preflight
+from overweave.backends.swarm import leave as leave_swarm
 from overweave.core.errors import Refused, refuse
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel import phases as tunnel_phases
 from overweave.remote.steps import Plan
 
-from . import leave_cluster_store, leave_swarm
-from . import preflight as hosts_preflight
 from .change import (
     Before,
     Change,
+    gather_live,
     known_of_host,
     listed_networks,
-    look_live,
     prove_others,
     until_gone,
 )
@@ -31,7 +32,7 @@ def make_leave(
         raise Refused(
             "it is the only host", host=name, hint="to remove the overlay from it, run `fab destroy-overlay`"
         )
-    live = look_live(session)
+    live = gather_live(session)
     address = address or live.vteps.get(name, "")
     if session.fleet.in_swarm:
         plan = leave_swarm.leave(live, name, disconnect=disconnect)

@@ -5,6 +5,22 @@ from __future__ import annotations
 import contextlib
 from dataclasses import replace
 
+from overweave.backends.cluster_store import lost_address
+from overweave.backends.cluster_store import obstacles as hosts_preflight
+from overweave.backends.cluster_store.leave import (
+    Known,
+    remove_traces,
+    settings_without_server,
+    undeletable_endpoints,
+    update_peers,
+)
+from overweave.backends.cluster_store.remaining import (
+    endpoints_at,
+    still_answers,
+    without_engine,
+    without_host,
+)
+from overweave.backends.swarm import leave as leave_swarm
 from overweave.core.errors import DeadlineExceeded, EngineError, Refused, refuse
 from overweave.core.model import Host
 from overweave.core.parallel import each
@@ -20,26 +36,16 @@ from overweave.remote.facts.parsing import ip
 from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.steps import Plan, make_plan
 
-from . import leave_swarm, lost_address
-from . import preflight as hosts_preflight
 from .change import (
     Before,
     Change,
+    gather_live,
     known_of_host,
-    look_live,
     prove_others,
     refuse_living_address,
     store_agents,
     until_gone,
 )
-from .leave_cluster_store import (
-    Known,
-    remove_traces,
-    settings_without_server,
-    undeletable_endpoints,
-    update_peers,
-)
-from .remaining import endpoints_at, still_answers, without_engine, without_host
 
 SILENT_SECONDS = 20.0
 """How long peers may take to give up an engine that was switched off: 4 to 8 s in small fleets (measured)."""
@@ -55,7 +61,7 @@ def make_forget(session: Session, name: str, host: Host | None, *, address: str 
 
     Raises `Refused`, or `FleetError` with several of them, for everything that prevents it.
     """
-    live = look_live(session)
+    live = gather_live(session)
     lost = tunnel.lost_address(live.facts, {name, address, host.access.address if host else name} - {""})
     plan, address = _forget(session, live, name, host, lost or address)
     if not lost:
@@ -79,7 +85,7 @@ def _forget(session: Session, live: Live, name: str, host: Host | None, address:
     _refuse_to_forget(live, others, name, address)
     if still_answers(others, known.members, address):
         _await_silence(session, others, name, address)
-        return _forget(session, look_live(session), name, host, address)
+        return _forget(session, gather_live(session), name, host, address)
     others = without_engine(others, address)
     refuse(undeletable_endpoints(others, address))
     traces = remove_traces(others, name, address, known, session.serving, endpoints_at(others, address))
@@ -156,7 +162,7 @@ def _await_down(session: Session, live: Live, name: str, address: str) -> Live:
     def missed() -> bool:
         nonlocal latest
         with contextlib.suppress(EngineError):
-            latest = swarm.look_at_nodes(session.hosts[manager].engine)
+            latest = swarm.gather_nodes(session.hosts[manager].engine)
         return not leave_swarm.answers(latest, name, address)
 
     with contextlib.suppress(DeadlineExceeded):

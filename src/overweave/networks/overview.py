@@ -30,7 +30,7 @@ def list_networks(session: Session, *, network: str = "", devices: bool = False)
     names = session.fleet.names
     session.progress("", f"looking at the networks of {len(names)} host{'s' * (len(names) > 1)}")
     outcome = each(
-        names, lambda n: facts.look_at_networks(session.hosts[n], devices=devices), cancel=session.cancel
+        names, lambda n: facts.gather_networks(session.hosts[n], devices=devices), cancel=session.cancel
     )
     problems: dict[str, tuple[str, ...]] = {name: (e.message,) for name, e in outcome.errors.items()}
     problems |= {

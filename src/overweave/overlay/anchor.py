@@ -14,9 +14,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from overweave.backends.swarm.nodes import drained
 from overweave.core.model import ANCHOR_LABEL, OWN_LOG, SPEC_LABEL, Fleet, spec_digest
 from overweave.core.names import container_name, valid_name
-from overweave.overlay.swarm_mode.nodes import sitting_out
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Container, Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -59,7 +59,7 @@ def anchors(facts: FleetFacts, *, gone: bool, anew: bool) -> list[RemoveContaine
     """
     fleet = facts.fleet
     steps: list[RemoveContainer | RunContainer] = []
-    wanted, closed = spec(fleet), sitting_out(facts)
+    wanted, closed = spec(fleet), drained(facts)
     for host in fleet.names:
         old = () if gone else existing_anchors(fleet, facts.hosts[host].engine)
         if host in closed:

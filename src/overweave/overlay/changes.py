@@ -17,7 +17,7 @@ from overweave.overlay.proof.run import prove
 from overweave.remote.apply.world import World
 from overweave.remote.facts.fleet import FleetFacts
 
-from .look import look
+from .gather import gather_facts
 from .session import Session
 from .tunnel.move import unrouted
 
@@ -26,7 +26,7 @@ def world(session: Session) -> World:
     """What `apply` needs. A health gate can have the pairs of its hosts proven."""
 
     def prove_pairs_of(hosts: Sequence[str]) -> None:
-        facts = look(session)
+        facts = gather_facts(session)
         # Hosts whose turn in a move is still to come send in clear.
         matrix = proven(session, facts, Choice(names=CHECKS) if unrouted(facts) else OVERLAY_ONLY)
         red = [p for p in matrix.red if p.source in hosts or p.target in hosts]
@@ -64,8 +64,8 @@ def proven(session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY) -
     """
     known = [facts]
     return prove_until_settled(
-        lambda: prove(session, known.pop() if known else look(session), choice),
-        lambda: repair.mend_rows(session, world(session)),
+        lambda: prove(session, known.pop() if known else gather_facts(session), choice),
+        lambda: repair.repair_entries(session, world(session)),
         clock=session.clock,
         progress=session.progress,
         seconds=SWARM_SETTLE_SECONDS if session.fleet.in_swarm else SETTLE_SECONDS,

@@ -5,14 +5,13 @@ from __future__ import annotations
 import re
 import shlex
 
+from overweave.backends.cluster_store.preflight.engine import after_an_upgrade
 from overweave.core.findings import Finding, error, warning
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.journal import RAFT_DAMAGED, START_AGAIN, causes
-
-from .preflight.engine import after_an_upgrade
 
 
 def last_words(host: HostFacts) -> str:

@@ -6,23 +6,23 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
 from functools import partial
 
+from overweave.backends.swarm import deploy as swarm
 from overweave.core.errors import OverweaveError, refuse
 from overweave.core.findings import Finding, Preflight, Severity
 from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.overlay.preflight.checks import findings
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.noted import noted
-from overweave.overlay.swarm_mode import deploy as swarm
 from overweave.remote.apply.world import Done
 from overweave.remote.clients.image_archive import verify
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, ProvideImage
 
 from . import plan as overlay_plan
+from .gather import gather_facts
+from .gather_details import gather_details
 from .images import missing_archives
 from .layers import folded
-from .look import look
-from .look_closer import look_closer
 from .plan import plan_deployment
 from .session import Session
 from .tunnel.relays import relays_of
@@ -80,7 +80,7 @@ def deploy(
         done.steps += applied.steps
         done.islands = done.islands or applied.islands
         session.fleet = swarm.managed(session.fleet, plan)
-        facts = look(session)
+        facts = gather_facts(session)
         # Without the survey, the next plan would guess at endpoints that the first one has measured.
         plan = make(replace(facts, survey=surveyed.survey, bottleneck=surveyed.bottleneck))
     if plan:
@@ -92,7 +92,7 @@ def preflight(session: Session, *, replace_network: bool = False) -> tuple[Prefl
     """Look at all hosts, and find what would break a deployment. Nothing that it starts on the hosts
     stays."""
     started = session.clock.monotonic()
-    facts = look_closer(session, look(session))
+    facts = gather_details(session, gather_facts(session))
     problems = findings(facts, replace_network=replace_network)
     for refused in missing_archives(session.fleet):
         problems.insert(0, Finding("images.archive", Severity.ERROR, refused.message, fix=refused.hint))

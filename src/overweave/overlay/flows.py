@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import IPv4Interface
 
+from overweave.backends.swarm.endpoints import control_addresses, routers
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.known import subnets_of
@@ -12,7 +13,6 @@ from overweave.remote.facts.routing import Flow, Traffic
 from overweave.remote.facts.tunnel import INTERFACE
 
 from .addresses import Advertise, addresses, underlay_addresses, vxlan_port
-from .swarm_mode.endpoints import control_addresses, routers
 
 GOSSIP = "tcp/7946"
 

@@ -16,6 +16,7 @@ from ipaddress import IPv4Network
 from itertools import islice
 from typing import Any
 
+from overweave.backends.cluster_store.host import running
 from overweave.core.model import MTU_OPTION, Fleet
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
@@ -36,7 +37,6 @@ from overweave.remote.steps import (
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 from .addresses import addresses
-from .cluster_store.host import running
 from .free_subnets import Spans, free_bridge_subnet
 from .reachable import common
 

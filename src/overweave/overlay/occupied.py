@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from overweave.backends.swarm import nodes as swarm_nodes
 from overweave.core.errors import EngineError, Refused
 from overweave.core.model import PROBE_LABEL, SPEC_LABEL, Fleet
 from overweave.core.protocols import EngineReader
-from overweave.overlay.swarm_mode import nodes as swarm_nodes
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Container, Engine
 from overweave.remote.facts.fleet import FleetFacts

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from overweave.backends.cluster_store import agent as store_agent
+from overweave.backends.cluster_store.placement import kind_known_to, servers_known_to
+from overweave.backends.swarm.nodes import foreign_nodes, member_of
 from overweave.core.printable import one_line
-from overweave.overlay.cluster_store import agent as store_agent
-from overweave.overlay.cluster_store.placement import kind_known_to, servers_known_to
-from overweave.overlay.swarm_mode.nodes import foreign_nodes, member_of
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

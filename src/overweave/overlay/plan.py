@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
+from overweave.backends.cluster_store import deploy as cluster_store
+from overweave.backends.cluster_store.host import running
+from overweave.backends.swarm import deploy as swarm
 from overweave.core.errors import Refused, refuse
 from overweave.core.findings import Finding, Severity, refusals
 from overweave.core.model import ALL_AT_ONCE, AUTO, IMAGES, SWARM, Batch
-from overweave.overlay.cluster_store import deploy as cluster_store
-from overweave.overlay.cluster_store.host import running
 from overweave.overlay.preflight.checks import findings
-from overweave.overlay.swarm_mode import deploy as swarm
 from overweave.remote.facts import address_unit, boot_unit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import (

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from overweave.overlay.cluster_store import agent as store_agent
-from overweave.overlay.swarm_mode.nodes import hosts_by_node, member_of, sitting_out
+from overweave.backends.cluster_store import agent as store_agent
+from overweave.backends.swarm.nodes import drained, hosts_by_node, member_of
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -143,7 +143,7 @@ def _expected_on(facts: FleetFacts, network: str) -> set[str]:
     if not facts.fleet.in_swarm:
         return names
     if network == facts.fleet.network.name:
-        return names - sitting_out(facts).keys()
+        return names - drained(facts).keys()
     return {name for name in names if member_of(facts.hosts[name]).manager}
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
+from overweave.backends.swarm.nodes import drained
 from overweave.core.errors import refuse
 from overweave.core.image_names import listed_name
 from overweave.core.parallel import each
@@ -12,7 +13,6 @@ from overweave.overlay.proof.choice import Choice
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.place import refuse_one, refuse_without_network, stands
 from overweave.overlay.proof.run import prove
-from overweave.overlay.swarm_mode.nodes import sitting_out
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -21,8 +21,8 @@ from overweave.remote.steps import Plan, ProvideImage, Stage, make_plan
 from . import gateway_bridge
 from .changes import world
 from .doctor.lower_layers import causes_first, explain_hanging
+from .gather import gather_facts
 from .images import missing_archives
-from .look import look
 from .network import remove_left_over_probes
 from .session import Session
 
@@ -36,10 +36,10 @@ def validate(session: Session, choice: Choice) -> Matrix:
     """
     explain_hanging(session)
     refuse_one(session)
-    facts = look(session)
+    facts = gather_facts(session)
     with causes_first(session, facts):
         refuse_without_network(session, facts, choice)
-    new = choice.fresh or len(stands(facts) | sitting_out(facts)) < len(session.fleet.names)
+    new = choice.fresh or len(stands(facts) | drained(facts)) < len(session.fleet.names)
     if bridges := gateway_bridge.make_bridge_first(Plan(), facts, session.fleet.names if new else ()):
         apply(bridges, world(session))
     with probing(session, facts, new=new):

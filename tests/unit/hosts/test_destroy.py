@@ -7,7 +7,7 @@ from tests.unit.sessions import Fleet
 
 from overweave.core.command import Result
 from overweave.core.errors import EngineSilent, FleetError
-from overweave.hosts.destroy import ON_ITS_OWN, look_at_overlay
+from overweave.hosts.destroy import ON_ITS_OWN, gather_overlay
 
 HANGS = "reading the engine's state: the engine hangs: it accepted the call, but does not answer"
 
@@ -28,7 +28,7 @@ def test_engines_that_wait_for_their_store_can_go_on_without_it():
 
         host.ask, host.engine.info = ask, hang
     with pytest.raises(FleetError) as caught:
-        look_at_overlay(session)
+        gather_overlay(session)
     advice = (
         "it waits for its store: start that, or let the engine go on without it: "
         f"`{ON_ITS_OWN}` there. Then run `fab destroy-overlay` again"

@@ -9,10 +9,11 @@ from tests.golden.site import inventory_of, lines
 from tests.golden.test_plans import deployed
 from tests.unit.overlay.doctor.overlay import NETWORK, Overlay, attachment, neighbour, vtep
 
+from overweave.backends.cluster_store import leave as leave_cluster_store
+from overweave.backends.cluster_store import obstacles as hosts_preflight
+from overweave.backends.cluster_store import remaining
+from overweave.backends.cluster_store.leave import Known, Traces
 from overweave.core.model import SPEC_LABEL
-from overweave.hosts import leave_cluster_store, remaining
-from overweave.hosts import preflight as hosts_preflight
-from overweave.hosts.leave_cluster_store import Known, Traces
 from overweave.remote.facts.engine import Container
 from overweave.remote.facts.store.consul import Member, Peer
 from overweave.remote.facts.store.records import NODES

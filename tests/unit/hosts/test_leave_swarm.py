@@ -9,9 +9,9 @@ from tests.golden.site import lines
 from tests.unit.overlay.doctor.overlay import attachment
 from tests.unit.overlay.doctor.swarmed import NETWORK, SwarmOverlay, joined
 
+from overweave.backends.swarm.leave import answers, leave, remove_dead
 from overweave.core.errors import Refused
 from overweave.core.model import SPEC_LABEL
-from overweave.hosts.leave_swarm import answers, leave, remove_dead
 from overweave.overlay.occupied import TASK
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.before import Before

@@ -8,8 +8,8 @@ import pytest
 from tests.unit.hosts.test_leave_swarm import roles
 from tests.unit.overlay.test_status import in_a_swarm
 
-from overweave.hosts.leave_swarm import remove_dead
-from overweave.hosts.succession import Succession, succession
+from overweave.backends.swarm.leave import remove_dead
+from overweave.backends.swarm.succession import Succession, succession
 from overweave.remote.facts.live import Live
 
 

@@ -50,7 +50,7 @@ class Told:
 
 
 def looked(name="host1", *, devices=True, **answers):
-    return networks.look_at_networks(Told(name, **answers), devices=devices)
+    return networks.gather_networks(Told(name, **answers), devices=devices)
 
 
 def fleet(*seen, network="", devices=True):

@@ -61,10 +61,10 @@ def test_the_endpoints_of_other_hosts_have_no_holder():
 
 def test_it_is_one_round_trip_and_devices_are_asked_for_on_demand():
     told = Told()
-    assert set(networks.look_at_networks(told, devices=False).namespaces) == {"1-9df9a7e162"}
+    assert set(networks.gather_networks(told, devices=False).namespaces) == {"1-9df9a7e162"}
     assert told.trips == 1
     assert {HOST, "46af1713ddd3", "1-9df9a7e162"} < set(
-        networks.look_at_networks(told, devices=True).namespaces
+        networks.gather_networks(told, devices=True).namespaces
     )
     assert told.trips == 2
 

@@ -8,8 +8,8 @@ import pytest
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import begun, deployed
 
+from overweave.backends.choice import abilities, choose_backend, no_store, settle_backend
 from overweave.inventory.load import parse_fleet
-from overweave.overlay.backend import abilities, choose_backend, no_store, settle_backend
 
 
 def site(count=3, /, changes=None, **inventory):

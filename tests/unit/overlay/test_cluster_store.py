@@ -8,9 +8,9 @@ import pytest
 from tests.golden.site import Site
 from tests.golden.test_plans import deployed
 
+from overweave.backends.cluster_store.host import flags, heartbeat_and_ttl
 from overweave.core.model import Batch, Store
 from overweave.overlay.addresses import Advertise
-from overweave.overlay.cluster_store.host import flags, heartbeat_and_ttl
 from overweave.overlay.plan import plan_deployment
 from overweave.remote.facts.docker_unit import DROP_IN, exec_starts
 from overweave.remote.steps import PassGate, WriteFile

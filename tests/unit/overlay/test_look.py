@@ -6,7 +6,7 @@ import pytest
 from tests.unit.sessions import Fleet
 
 from overweave.core.errors import EngineError, Refused
-from overweave.overlay.look import SETTLING_SECONDS, look, look_for_consul, look_for_store
+from overweave.overlay.gather import SETTLING_SECONDS, gather_facts, gather_for_consul, gather_for_store
 
 NO_STORE = (
     "these hosts are in a swarm, which has no store\n"
@@ -23,16 +23,16 @@ def refused(call, *arguments):
 
 
 def test_who_asks_for_the_store_of_a_swarm_is_told_that_there_is_none():
-    assert refused(look_for_store, Fleet(2, **SWARM).begin().session()) == NO_STORE
+    assert refused(gather_for_store, Fleet(2, **SWARM).begin().session()) == NO_STORE
 
 
 def test_so_is_who_asks_for_that_of_hosts_that_are_to_be_one():
-    assert refused(look_for_store, Fleet(2, **SWARM).session()) == NO_STORE
+    assert refused(gather_for_store, Fleet(2, **SWARM).session()) == NO_STORE
 
 
 def test_hosts_that_are_found_in_a_swarm_have_no_store_either():
     fleet = Fleet(2).begin()
-    assert refused(look_for_store, fleet.session()) == NO_STORE
+    assert refused(gather_for_store, fleet.session()) == NO_STORE
     assert ("", "the overlay uses Docker's own swarm mode: host1 is in a swarm already") in fleet.said
 
 
@@ -43,7 +43,7 @@ def test_whoever_asks_a_swarms_session_for_a_key_is_told_the_same():
 
 def test_hosts_in_no_swarm_may_have_a_store():
     session = Fleet(2).session()
-    facts = look_for_store(session)
+    facts = gather_for_store(session)
     assert (session.fleet.backend, session.fleet.servers, facts.store, facts.swarm) == (
         "consul",
         ("host1",),
@@ -58,16 +58,16 @@ def test_what_works_on_consul_is_refused_where_the_store_is_in_etcd():
         "  -> run `fab store-status` or `fab doctor`; docs/cluster-store/etcd.md lists the tasks for etcd"
     )
     session = Fleet(2, store={"kind": "etcd"}).session()
-    assert refused(look_for_consul, session) == message
+    assert refused(gather_for_consul, session) == message
     assert refused(session.store) == message
-    assert look_for_store(session).store is None
-    assert refused(look_for_consul, Fleet(2, **SWARM).session()) == NO_STORE
+    assert gather_for_store(session).store is None
+    assert refused(gather_for_consul, Fleet(2, **SWARM).session()) == NO_STORE
     assert (session.fleet.agents, session.credentials) == (("host1",), None)
 
 
 def test_a_swarm_is_seen_as_its_manager_sees_it():
     session = Fleet(3, **SWARM).begin(managers=3).session()
-    facts = look(session)
+    facts = gather_facts(session)
     nodes = facts.swarm.nodes.values()
     assert [(n.name, n.role, n.ready, n.leader) for n in nodes] == [
         ("host1", "manager", True, True),
@@ -120,7 +120,7 @@ def test_a_node_of_an_engine_that_runs_is_waited_for_until_it_is_ready():
             swarm.nodes[fleet.engines["host3"].node]["Status"]["State"] = "ready"
 
     fleet.clock.pause = back
-    assert all(node.ready for node in look(session).swarm.nodes.values())
+    assert all(node.ready for node in gather_facts(session).swarm.nodes.values())
     assert len(fleet.clock.pauses) == 3
 
 

@@ -8,7 +8,7 @@ from tests.contract.fakes import FakeClock, FakeHost, FakeStore
 from overweave.core.errors import CommandFailed
 from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel
-from overweave.remote.apply.forwarding import mend_rows, remove_vxlan
+from overweave.remote.apply.forwarding import remove_vxlan, repair_entries
 from overweave.remote.apply.world import World
 from overweave.remote.facts.namespaces import FOLDER
 from overweave.remote.steps import MendRows, RemoveVxlan, Row
@@ -76,7 +76,7 @@ def test_rows_are_written_and_dropped(kernel):
         drop_neighbours=("10.9.0.3",),
         drop_forwarding=(("02:03", "10.0.0.3"),),
     )
-    mend_rows(step, world_of(kernel))
+    repair_entries(step, world_of(kernel))
     assert kernel.calls() == [
         "bridge fdb replace 02:02 dev vxlan0 dst 10.0.0.2 self permanent",
         "ip neigh replace 10.9.0.2 lladdr 02:02 dev vxlan0 nud permanent",
@@ -87,12 +87,12 @@ def test_rows_are_written_and_dropped(kernel):
 
 def test_rows_are_input_and_not_words_of_which_linux_takes_only_so_many(kernel):
     (kernel.folder / "1-aaaaaaaaaa").touch()
-    mend_rows(mend(drop_neighbours=tuple(f"10.211.100.{n:0100}" for n in range(1500))), world_of(kernel))
+    repair_entries(mend(drop_neighbours=tuple(f"10.211.100.{n:0100}" for n in range(1500))), world_of(kernel))
     assert len(kernel.calls()) == 1500
 
 
 def test_a_namespace_that_went_has_no_rows_to_mend(kernel):
-    mend_rows(mend(write=(Row("10.9.0.2", "02:02", "10.0.0.2"),)), world_of(kernel))
+    repair_entries(mend(write=(Row("10.9.0.2", "02:02", "10.0.0.2"),)), world_of(kernel))
     assert kernel.calls() == []
 
 

@@ -8,14 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from overweave.hosts import leave_cluster_store, leave_swarm
-from overweave.overlay.cluster_store import deploy as cluster_store
-from overweave.overlay.cluster_store import teardown as store_teardown
+from overweave.backends.cluster_store import deploy as cluster_store
+from overweave.backends.cluster_store import leave as leave_cluster_store
+from overweave.backends.cluster_store import teardown as store_teardown
+from overweave.backends.swarm import deploy as swarm
+from overweave.backends.swarm import leave as leave_swarm
+from overweave.backends.swarm import teardown as swarm_teardown
+from overweave.hosts.migrate import finish, to_store, to_swarm
 from overweave.overlay.phases import make_plan_of
-from overweave.overlay.swarm_mode import deploy as swarm
-from overweave.overlay.swarm_mode import teardown as swarm_teardown
 from overweave.remote.steps import AwaitLeader, Stage
-from overweave.swarm.migrate import finish, to_store, to_swarm
 
 LISTS = {
     "cluster store": cluster_store.PHASES,

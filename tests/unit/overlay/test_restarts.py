@@ -8,7 +8,7 @@ from tests.contract.fakes import FakeEngine
 from tests.golden.site import Site, inventory_of
 
 from overweave.overlay.restarts import question, restart
-from overweave.remote.facts.engine import Container, Dockerd, look_at_engine
+from overweave.remote.facts.engine import Container, Dockerd, gather_engine
 from overweave.remote.steps import Stage, make_plan
 
 RUNNING = {"image": "x", "running": True, "labels": {}}
@@ -45,7 +45,7 @@ def test_an_engine_is_asked_which_containers_remove_themselves():
     engine.container = lambda name: (
         inspect(name) | {"HostConfig": engine._containers[name]["spec"]["HostConfig"]}
     )
-    found = look_at_engine(engine, Dockerd("", frozenset()))
+    found = gather_engine(engine, Dockerd("", frozenset()))
     assert {c.name: c.removes_itself for c in found.containers} == {
         "job": True,
         "web": False,

@@ -8,8 +8,8 @@ import pytest
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import begun, deployed
 
-from overweave.overlay.swarm_mode.deploy import deployment, managed
-from overweave.overlay.swarm_mode.staying import users_networks
+from overweave.backends.swarm.deploy import deployment, managed
+from overweave.backends.swarm.staying import users_networks
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 from overweave.remote.steps import InitSwarm, JoinSwarm, Plan, RemoveNode
 

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import Any
 
+from overweave.backends.choice import Abilities
 from overweave.core.findings import Finding, Preflight
-from overweave.overlay.backend import Abilities
 from overweave.overlay.doctor.fault import Checkup
 from overweave.overlay.layers import layer_of
 from overweave.overlay.proof.matrix import Matrix, Verdict

@@ -14,11 +14,11 @@ from dataclasses import fields, replace
 from ipaddress import IPv4Network
 from pathlib import Path
 
+from overweave.backends.choice import Abilities, Ability, abilities
 from overweave.core.errors import Refused
 from overweave.core.model import IMAGES, PORTS, Access, Fleet, Host, Images, Network, Schedule, Store, Swarm
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import Advertise, underlay_addresses
-from overweave.overlay.backend import Abilities, Ability, abilities
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from typing import Any
 
 from overweave.core.findings import Finding
+from overweave.hosts.migrate.turn import Turn
 from overweave.overlay.proof.matrix import Matrix
 from overweave.remote.steps import Plan
-from overweave.swarm.migrate.turn import Turn
 
 from . import data
 

@@ -8,7 +8,7 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from overweave.core.findings import Finding
-from overweave.swarm.migrate.turn import Turn
+from overweave.hosts.migrate.turn import Turn
 
 from . import text
 

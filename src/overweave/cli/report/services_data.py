@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from overweave.backends.swarm.services.matrix import KINDS, ServiceProof
+from overweave.backends.swarm.services.results import ExistingProof, Proven
 from overweave.overlay.knock_verdicts import NotChecked
 from overweave.overlay.proof.matrix import Verdict
-from overweave.swarm.services.matrix import KINDS, ServiceProof
-from overweave.swarm.services.results import ExistingProof, Proven
 
 from .data import VERSION
 

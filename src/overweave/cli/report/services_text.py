@@ -8,10 +8,10 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from overweave.backends.swarm.services.matrix import LARGE, MESH_PORT, ServiceProof
+from overweave.backends.swarm.services.results import ExistingProof, Proven, Way
 from overweave.overlay.knock_verdicts import NotChecked, is_red, some
 from overweave.overlay.proof.matrix import Verdict, shown_detail
-from overweave.swarm.services.matrix import LARGE, MESH_PORT, ServiceProof
-from overweave.swarm.services.results import ExistingProof, Proven, Way
 
 ONLY_SMALL = "note: these calls are small; --get PORT/PATH fetches a large answer through the routing mesh"
 

@@ -6,13 +6,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
+from overweave.backends.cluster_store.backup.format import About
+from overweave.backends.cluster_store.store_status import StoreState
 from overweave.core.findings import Finding
 from overweave.overlay.proof.matrix import Matrix
 from overweave.remote.audit import stamp
 from overweave.remote.facts.store.backups import Kept
 from overweave.remote.steps import Plan
-from overweave.store.backup.format import About
-from overweave.store.status import StoreState
 
 from . import data
 from .data import VERSION

@@ -9,11 +9,11 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from overweave.backends.cluster_store.backup.format import About, Network
+from overweave.backends.cluster_store.store_status import EngineState, Server, StoreState
 from overweave.core.model import Store
 from overweave.remote.facts.store.backups import Kept
 from overweave.remote.facts.store.consul import Raft
-from overweave.store.backup.format import About, Network
-from overweave.store.status import EngineState, Server, StoreState
 
 GOOD, BAD = "green", "bold red"
 

@@ -12,11 +12,11 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from overweave.backends.choice import Abilities
 from overweave.cli.loudness import LOUDNESS, Loudness
 from overweave.core.findings import Finding, Preflight, Severity
 from overweave.core.model import CONSUL, ETCD, SWARM
 from overweave.core.printable import one_line
-from overweave.overlay.backend import Abilities
 from overweave.overlay.doctor.fault import Checkup
 from overweave.overlay.restarts import told_of_deleted
 from overweave.overlay.status import State

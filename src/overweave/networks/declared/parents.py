@@ -51,7 +51,7 @@ class Parents:
     machine: str = ""
 
 
-def look_at_parents(reader: Reader) -> Parents:
+def gather_parents(reader: Reader) -> Parents:
     """One round trip. Raises `ValueError` and the like if the answer makes no sense."""
     links, kinds, wireless, virt = reader.ask(*QUERIES)
     air = {line.split("/")[4] for line in wireless.stdout.splitlines() if line.count("/") >= 4}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
+from overweave.backends.swarm.preflight import swarm_nodes
 from overweave.core.declared_networks import ON_PARENT, WantedNetwork
 from overweave.core.errors import OverweaveError, Refused, UsageError, refuse
 from overweave.core.findings import Finding, Severity, refusals
@@ -12,8 +13,7 @@ from overweave.core.model import Fleet
 from overweave.core.parallel import each
 from overweave.overlay import changes
 from overweave.overlay import validate as overlay_validate
-from overweave.overlay.look import look
-from overweave.overlay.preflight import swarm_nodes
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.run import prove
@@ -64,7 +64,7 @@ def gather(session: Session) -> Observed:
     Raises `UsageError` if the inventory has no ``networks:``.
     """
     _refuse_without_networks(session.fleet)
-    facts = look(session)
+    facts = gather_facts(session)
     fleet = session.fleet
     on_parent = {
         host for network in fleet.networks or () if network.driver in ON_PARENT for host in network.hosts
@@ -72,8 +72,8 @@ def gather(session: Session) -> Observed:
 
     def of_host(name: str) -> tuple[HostNetworks, Parents]:
         host = session.hosts[name]
-        parents = parent_facts.look_at_parents(host) if name in on_parent else Parents()
-        return network_facts.look_at_networks(host, devices=False), parents
+        parents = parent_facts.gather_parents(host) if name in on_parent else Parents()
+        return network_facts.gather_networks(host, devices=False), parents
 
     answers = each(fleet.names, of_host, cancel=session.cancel).all()
     return Observed(
@@ -137,10 +137,10 @@ def validate(session: Session, network: WantedNetwork, choice: Choice) -> Matrix
             f"network {network.name} is a separate bridge on each host: nothing connects the hosts",
             hint="`fab networks --tree` shows how it is built",
         )
-    facts = look(session)
+    facts = gather_facts(session)
     names = [name for name in network.hosts if name in session.fleet.names]
     sizes = each(
-        names, lambda name: parent_facts.look_at_parents(session.hosts[name]), cancel=session.cancel
+        names, lambda name: parent_facts.gather_parents(session.hosts[name]), cancel=session.cancel
     ).all()
     with overlay_validate.probing(session, facts, new=True):
         return prove_wire(session, facts, network, choice, mtu=_mtu(network, sizes))
@@ -171,7 +171,7 @@ def _proofs(session: Session, plan: Plan) -> dict[str, Matrix]:
         if network.everywhere:
             fleet = replace(session.fleet, network=replace(session.fleet.network, name=network.name))
             with_network = replace(session, fleet=fleet)
-            facts = look(with_network)
+            facts = gather_facts(with_network)
             with overlay_validate.probing(with_network, facts, new=True):
                 proofs[network.name] = prove(with_network, facts, noting=False)
         else:

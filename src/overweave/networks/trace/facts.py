@@ -74,7 +74,7 @@ more than 60 s to describe its networks and 30 s to describe itself (measured, 2
 at once."""
 
 
-def look_at_ends(reader: Reader, ends: Sequence[ContainerFact], network_id: str) -> Side:
+def gather_ends(reader: Reader, ends: Sequence[ContainerFact], network_id: str) -> Side:
     """``ends`` are the containers on this host between which the way goes. One round trip of commands.
 
     Raises `EngineError` and `ConnectionProblem`.

@@ -58,15 +58,15 @@ def look(session: Session, ends: Sequence[ContainerFact], network_id: str) -> tu
     """Ask the hosts of both ends twice: the question about routes needs the VTEPs in the first answers."""
     hosts = list(dict.fromkeys(end.host for end in ends))
 
-    def look_at_ends(name: str) -> Side:
+    def gather_ends(name: str) -> Side:
         of_host = [end for end in ends if end.host == name]
-        return sides_of.look_at_ends(session.hosts[name], of_host, network_id)
+        return sides_of.gather_ends(session.hosts[name], of_host, network_id)
 
     def look_under(name: str) -> Side:
         peers = [sides[other].vtep for other in hosts if other != name]
         return sides_of.look_under(session.hosts[name], sides[name], peers)
 
-    sides = each(hosts, look_at_ends, cancel=session.cancel).all()
+    sides = each(hosts, gather_ends, cancel=session.cancel).all()
     sides = each(hosts, look_under, cancel=session.cancel).all()
     first, second = (
         End(container, endpoint, sides[container.host])

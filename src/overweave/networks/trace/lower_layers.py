@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from overweave.backends.choice import settle_backend
 from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Outage
 from overweave.core.parallel import each
-from overweave.overlay.backend import settle_backend
 from overweave.overlay.doctor.lower_layers import HANGS, dead_paths, outages
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.layers import cause_of
-from overweave.overlay.look import look
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.interface import settle_tunnel
 from overweave.overlay.tunnel.relays import relays_of
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.host import look_at_host
+from overweave.remote.facts.host import gather_host
 
 from .model import Kind, Trace, Way
 
@@ -55,9 +55,9 @@ def _gather(session: Session) -> FleetFacts:
     """An engine that is cut off from its store hangs, and its unit has all that the checks need. So only the
     engines of a swarm are asked."""
     names = session.fleet.names
-    hosts = each(names, lambda name: look_at_host(session.hosts[name], HANGS), cancel=session.cancel).all()
+    hosts = each(names, lambda name: gather_host(session.hosts[name], HANGS), cancel=session.cancel).all()
     if not any(isinstance(host.unit, Unit) and host.unit.uses_store for host in hosts.values()):
-        return session.look(lambda: look(session))
+        return session.look(lambda: gather_facts(session))
     session.fleet = settle_tunnel(settle_backend(session.fleet, hosts), hosts)
     return FleetFacts(session.fleet, hosts)
 

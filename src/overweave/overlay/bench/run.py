@@ -9,10 +9,10 @@ from overweave.core.errors import CommandFailed, FleetError, UsageError, refuse
 from overweave.core.parallel import each
 from overweave.overlay.addresses import addresses, underlay_addresses
 from overweave.overlay.changes import world
-from overweave.overlay.look import look
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
-from overweave.remote.facts.tuning import LinkSettings, look_at_link
+from overweave.remote.facts.tuning import LinkSettings, gather_link
 from overweave.remote.steps import ProvePairs, Stage, TuneLink, make_plan
 
 from .advice import advice
@@ -28,7 +28,7 @@ class Bench:
         """Raises `UsageError` for a single host, and `Refused` if a host is not on the overlay."""
         if len(session.fleet.hosts) < 2:
             raise UsageError("a benchmark needs two hosts", hint="as in fab bench-overlay -H host1,host2")
-        self._session, self._wanted, self._facts = session, wanted, look(session)
+        self._session, self._wanted, self._facts = session, wanted, gather_facts(session)
         self._advertise, refused = addresses(self._facts)
         refuse(refused)
         self._ends = self._find_ends()
@@ -38,7 +38,7 @@ class Bench:
         session, (outer, _) = self._session, underlay_addresses(self._facts)
         return each(
             outer,
-            lambda name: look_at_link(session.hosts[name], outer[name].interface),
+            lambda name: gather_link(session.hosts[name], outer[name].interface),
             cancel=session.cancel,
         ).all()
 

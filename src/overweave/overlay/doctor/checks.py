@@ -4,24 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from overweave.backends.cluster_store.doctor import backups, certificates, former_places, gossip
+from overweave.backends.swarm.doctor import ingress, swarm
 from overweave.overlay.layers import rank
 from overweave.remote.facts.live import Live
 
 from . import (
     aliases,
-    backups,
     capacity,
-    certificates,
     endpoints,
     engines,
-    former_places,
     forwarding,
-    gossip,
-    ingress,
     leftovers,
     standing,
     stopped,
-    swarm,
     tunnel,
     unplugged,
 )

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from urllib.parse import urlsplit
 
+from overweave.backends.cluster_store import agent as store_agent
+from overweave.backends.cluster_store.preflight.engine import after_an_upgrade
 from overweave.core.findings import error, note, warning
 from overweave.overlay import dead_engine, restarts
-from overweave.overlay.cluster_store import agent as store_agent
-from overweave.overlay.preflight.engine import after_an_upgrade
 from overweave.remote.facts.boot_unit import UNIT
 from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
 from overweave.remote.facts.engine import Engine

@@ -13,9 +13,9 @@ from overweave.core.protocols import Clock
 from overweave.core.waiting import wait_until
 from overweave.overlay.addresses import addresses
 from overweave.overlay.dead_engine import last_words
+from overweave.overlay.gather import gather_facts
+from overweave.overlay.gather_details import gather_machines
 from overweave.overlay.layers import NO_RELAYS, Relays, loses_peers
-from overweave.overlay.look import look
-from overweave.overlay.look_closer import look_at_machines
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.relays import relays_of
 from overweave.remote.facts import live
@@ -41,14 +41,14 @@ def examine(session: Session) -> tuple[Checkup, Live]:
     every time.
     """
     started = session.clock.monotonic()
-    live = look_at_all(session)
+    live = gather_all(session)
     # Kernels, firewalls, disks and aliases don't change from one look to the next.
-    machines, aliases = look_at_machines(session, live.facts), gather_aliases(session, live)
+    machines, aliases = gather_machines(session, live.facts), gather_aliases(session, live)
     live = replace(live, facts=replace(live.facts, machines=machines), aliases=aliases)
 
     def again() -> list[Fault]:
         nonlocal live
-        live = look_at_all(session, quiet=True)
+        live = gather_all(session, quiet=True)
         live = replace(live, facts=replace(live.facts, machines=machines), aliases=aliases)
         return faults(live)
 
@@ -87,15 +87,15 @@ def lasting(
     return tuple(fault for fault in latest if fault.key in suspects or not _needs_second_look(fault))
 
 
-def look_at_all(session: Session, *, quiet: bool = False) -> Live:
+def gather_all(session: Session, *, quiet: bool = False) -> Live:
     """All facts about hosts, store, gossip and overlays. Hosts are asked in parallel."""
-    facts = look(session)
+    facts = gather_facts(session)
     if not quiet:
         whose = "swarm" if session.fleet.in_swarm else "store"
         session.progress("", f"looking at the containers, the rows and the {whose}'s records")
     hosts = each(
         session.fleet.names,
-        lambda name: live.look_at_overlay(
+        lambda name: live.gather_overlay(
             session.hosts[name], engine_died=bool(last_words(facts.hosts[name]))
         ),
         cancel=session.cancel,

@@ -20,6 +20,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network
 
+from overweave.backends.cluster_store.doctor.former_places import outdated
 from overweave.core.findings import error, note
 from overweave.core.ip import is_ipv6
 from overweave.remote.facts.live import Live
@@ -29,7 +30,6 @@ from overweave.remote.gossip.islands import unseen
 from overweave.remote.steps import MendRows, Row
 
 from .fault import Fault
-from .former_places import outdated
 from .places import Place, Places
 
 DOWN = "its containers reach no other host"

@@ -13,9 +13,9 @@ from overweave.core.errors import EngineSilent, Refused, refuse
 from overweave.core.findings import Finding, Outage
 from overweave.core.parallel import each
 from overweave.overlay.addresses import addresses
+from overweave.overlay.gather import gather_facts
+from overweave.overlay.gather_details import gather_machines, measure_paths
 from overweave.overlay.layers import breaks, cause_of, folded
-from overweave.overlay.look import look
-from overweave.overlay.look_closer import look_at_machines, measure_paths
 from overweave.overlay.preflight import paths, routes
 from overweave.overlay.preflight.path_quality import wanted_mtu
 from overweave.overlay.session import Session
@@ -23,7 +23,7 @@ from overweave.overlay.tunnel.move import unrouted
 from overweave.overlay.tunnel.relays import relays_of
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.host import look_at_host
+from overweave.remote.facts.host import gather_host
 from overweave.remote.facts.live import Live
 
 from .checks import OF_A_TUNNEL
@@ -42,9 +42,9 @@ def outages(session: Session, facts: FleetFacts, red: Collection[tuple[str, str]
         hosts = {**session.hosts, **session.hanging}
         fleet = replace(facts.fleet, hosts=(*facts.fleet.hosts, *(h.host for h in session.hanging.values())))
         session = replace(session, fleet=fleet, hosts=hosts)
-        more = each(session.hanging, lambda name: look_at_host(hosts[name], HANGS), cancel=session.cancel)
+        more = each(session.hanging, lambda name: gather_host(hosts[name], HANGS), cancel=session.cancel)
         facts = replace(facts, fleet=fleet, hosts={**facts.hosts, **more.all()})
-    facts = replace(facts, machines=look_at_machines(session, facts))
+    facts = replace(facts, machines=gather_machines(session, facts))
     live = Live(facts, {}, None)
     checks = (preflight_findings, *OF_A_TUNNEL)
     found = [
@@ -76,7 +76,7 @@ def explain_hanging(session: Session) -> None:
     explains it."""
     if not session.hanging or session.not_asked is None:
         return
-    facts = look(session)
+    facts = gather_facts(session)
     found, errors = outages(session, facts), {}
     for name in session.hanging:
         if cause := cause_of(Outage.CONTROL, (name, *facts.fleet.control_plane), found):

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 
+from overweave.backends.swarm.doctor.bring_back import plan_return
 from overweave.core.errors import Interrupted, OverweaveError, UsageError
-from overweave.overlay.look import await_engines
+from overweave.overlay.gather import await_engines
 from overweave.overlay.proof.again import SWARM_SETTLE_SECONDS
 from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
@@ -14,7 +15,6 @@ from overweave.remote.apply.world import Done, World
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import InstallTunnel, JoinGossip, MendRows, Plan, Stage, Step, TellLeft, make_plan
 
-from .bring_back import plan_return
 from .examine import examine
 from .fault import Checkup
 from .plan import by_interruption, plan_repair
@@ -47,7 +47,7 @@ class Repair:
     failed: OverweaveError | None = None
 
 
-def mend_rows(session: Session, world: World) -> Plan:
+def repair_entries(session: Session, world: World) -> Plan:
     """Fix only the gossip and the forwarding rows, which nobody notices. Returns what was done."""
     checkup, live = examine(session)
     plan = plan_repair(live, checkup.faults)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from overweave.backends.cluster_store.preflight import docker_config
+from overweave.backends.swarm.preflight import swarm, swarm_nodes
 from overweave.core.findings import Severity
 from overweave.overlay.layers import Layer, layer_of
 from overweave.overlay.preflight import (
     addresses,
     advisories,
     covered,
-    docker_config,
     exposed,
     firewall,
     foreign_vxlan,
@@ -17,8 +18,6 @@ from overweave.overlay.preflight import (
     path_quality,
     resources,
     routes,
-    swarm,
-    swarm_nodes,
     tunnel,
     tunnel_move,
 )

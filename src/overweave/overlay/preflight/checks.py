@@ -4,6 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from overweave.backends.cluster_store.preflight import (
+    docker_config,
+    engine,
+    external_store,
+    store,
+    store_program,
+    store_records,
+)
+from overweave.backends.swarm.preflight import swarm, swarm_nodes
 from overweave.core.findings import Finding
 from overweave.overlay import dead_engine
 from overweave.overlay.layers import rank
@@ -13,10 +22,7 @@ from . import (
     addresses,
     advisories,
     covered,
-    docker_config,
-    engine,
     exposed,
-    external_store,
     firewall,
     foreign_vxlan,
     identity,
@@ -27,11 +33,6 @@ from . import (
     paths,
     resources,
     routes,
-    store,
-    store_program,
-    store_records,
-    swarm,
-    swarm_nodes,
     systemd,
     taken_ports,
     tunnel,

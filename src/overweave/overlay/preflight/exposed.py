@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address
 
+from overweave.backends.swarm.endpoints import control_addresses
 from overweave.core.findings import Finding, warning
 from overweave.overlay.addresses import Advertise, addresses
-from overweave.overlay.swarm_mode.endpoints import control_addresses
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import ipv4

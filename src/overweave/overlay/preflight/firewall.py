@@ -8,10 +8,10 @@ from functools import reduce
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from operator import or_
 
+from overweave.backends.swarm.endpoints import control_addresses, routers
 from overweave.core.findings import Finding, Outage, Severity, note, warning
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import Advertise, addresses
-from overweave.overlay.swarm_mode.endpoints import control_addresses, routers
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from overweave.backends.swarm.endpoints import manager_ports
 from overweave.core.model import Fleet
 from overweave.core.store_versions import of_tag
 from overweave.overlay.addresses import vxlan_port
-from overweave.overlay.swarm_mode.endpoints import manager_ports
 from overweave.remote.facts.between.paths import Listen
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.engine import Engine

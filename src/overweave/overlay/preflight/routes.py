@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from overweave.backends.swarm.endpoints import routers
+from overweave.backends.swarm.nodes import member_of
 from overweave.core.findings import Finding, error, warning
 from overweave.overlay.flows import owners
-from overweave.overlay.swarm_mode.endpoints import routers
-from overweave.overlay.swarm_mode.nodes import member_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.routing import MAIN, NO_ROUTE, Detour, Routing, Traffic
 from overweave.remote.facts.tunnel import INTERFACE

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from overweave.backends.cluster_store import agent as store_agent
 from overweave.core.findings import Finding, error
 from overweave.core.model import Fleet
-from overweave.overlay.cluster_store import agent as store_agent
 from overweave.remote.facts.between.report import Port, Taken
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts

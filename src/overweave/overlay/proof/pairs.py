@@ -17,7 +17,7 @@ from .diagnose import causes
 from .matrix import HEAVY, Isolation, Matrix, Pair, Verdict, neighbours
 from .place import Place
 from .signs import Context
-from .tunnels import Tunnels, look_at_namespaces
+from .tunnels import Tunnels, gather_namespaces
 from .watch import watching
 
 
@@ -65,7 +65,7 @@ def prove(
             )
         if chosen:
             progress("", f"proof: {len(chosen)} directed pairs")
-        before = look_at_namespaces(writers, place, cancel)
+        before = gather_namespaces(writers, place, cancel)
         stop_watching = stack.enter_context(
             watching(
                 writers,
@@ -97,7 +97,7 @@ def prove(
                 )
             verdicts = busybox.run_checks(writers, stands, wanted, port=port, mtu=place.mtu, cancel=cancel)
         traffic = stop_watching()
-        tunnels = Tunnels(place, stands, before, look_at_namespaces(writers, place, cancel))
+        tunnels = Tunnels(place, stands, before, gather_namespaces(writers, place, cancel))
     matrix = Matrix(
         place.network,
         hosts,

@@ -7,19 +7,19 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import IPv4Interface
 
+from overweave.backends.cluster_store.host import running, uses_store
+from overweave.backends.swarm.endpoints import routers
+from overweave.backends.swarm.nodes import drained
+from overweave.backends.swarm.preflight import swarm_nodes
 from overweave.core.errors import FleetError, Refused, UsageError, refuse
 from overweave.core.model import ENCRYPTED
 from overweave.core.parallel import each
 from overweave.core.printable import one_line
 from overweave.overlay import anchor
 from overweave.overlay.addresses import addresses, vxlan_port
-from overweave.overlay.cluster_store.host import running, uses_store
 from overweave.overlay.dead_engine import last_words
 from overweave.overlay.network import container_mtu, underlay_mtu
-from overweave.overlay.preflight import swarm_nodes
 from overweave.overlay.session import Session
-from overweave.overlay.swarm_mode.endpoints import routers
-from overweave.overlay.swarm_mode.nodes import sitting_out
 from overweave.remote.facts.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -41,7 +41,7 @@ class Place:
     measured. ``vteps`` are the hosts' advertised addresses. ``stands`` are the containers that Overweave
     keeps on the network, by host; ``image`` is for probes where there are none. ``avoid`` are addresses that
     must not answer from the network, by name. ``encryption``: None if the network is not said to be
-    encrypted, or if nobody wants to know. ``closed``: see `sitting_out`."""
+    encrypted, or if nobody wants to know. ``closed``: see `drained`."""
 
     network: str
     network_id: str
@@ -105,7 +105,7 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
             hint = "name a manager with -H, too: a worker lists only networks that it uses"
         raise Refused(f"there is no overlay network {fleet.network.name} on {', '.join(missing)}", hint=hint)
     standing = stands(facts)
-    closed = sitting_out(facts)
+    closed = drained(facts)
     starting = [name for name in fleet.names if name not in closed and (choice.fresh or name not in standing)]
     refuse(swarm_nodes.refused(facts, starting))
     return Place(

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field, replace
 from overweave.core.errors import StoreError
 from overweave.overlay.addresses import vxlan_port
 from overweave.overlay.doctor.lower_layers import outages
-from overweave.overlay.look import look
-from overweave.overlay.look_closer import measure_paths
+from overweave.overlay.gather import gather_facts
+from overweave.overlay.gather_details import measure_paths
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.move import unrouted
 from overweave.overlay.tunnel.relays import relays_of
@@ -40,7 +40,7 @@ def prove(
     red = proven.matrix.failed
     measured = _measure_underlay(session, facts, place, UNDERLAY if red else choice.underlay)
     # The gossip may have healed or split since the facts were gathered.
-    now = look(session) if red else facts
+    now = gather_facts(session) if red else facts
     context = Context(
         place.vteps,
         unseen=unseen(now.views),

@@ -18,7 +18,7 @@ from .place import Place
 NOWHERE = Namespace("", 0, (), (), (), ())
 
 
-def look_at_namespaces(readers: Mapping[str, Reader], place: Place, cancel: Cancel) -> dict[str, Namespace]:
+def gather_namespaces(readers: Mapping[str, Reader], place: Place, cancel: Cancel) -> dict[str, Namespace]:
     """The network's namespace on each host; an empty one where it has none."""
     asked = namespaces.ask(namespaces.pattern(place.network_id))
 

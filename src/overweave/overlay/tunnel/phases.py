@@ -7,10 +7,10 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from ipaddress import IPv4Interface
 
+from overweave.backends.cluster_store.host import uses_store
 from overweave.core.errors import Refused
 from overweave.core.render import render, script
 from overweave.overlay.addresses import Advertise, addresses
-from overweave.overlay.cluster_store.host import uses_store
 from overweave.overlay.phases import make_plan_of
 from overweave.overlay.preflight.needed_ports import needs, of_vxlan
 from overweave.remote.facts.engine import Engine

@@ -28,7 +28,7 @@ FIND = 'for name; do echo "$name $(getent ahostsv4 "$name" | sed -n "1s/ .*//p")
 INSTALLABLE, NAMES, PATHS = "packages", "names", "paths"
 
 
-def look_before_tunnel(session: Session, facts: FleetFacts) -> FleetFacts:
+def gather_before_tunnel(session: Session, facts: FleetFacts) -> FleetFacts:
     """The facts with a `Survey`, and with the ports that other programs have."""
     packages: dict[str, str] = {}
     found: dict[str, Mapping[str, str]] = {}

@@ -59,7 +59,7 @@ fi
 """
 
 
-def mend_rows(step: MendRows, world: World) -> None:
+def repair_entries(step: MendRows, world: World) -> None:
     """Mend all rows in one round trip. Does nothing if the namespace is gone.
 
     Each row is four lines of standard input: as arguments, 2,500 rows are more than Linux takes in one

@@ -66,7 +66,7 @@ ACTIONS = (
     .on(steps.RejoinNetwork, networks.rejoin_network)
     .on(steps.DisconnectEndpoint, networks.disconnect_endpoint)
     .on(steps.HoldAddresses, networks.hold_addresses)
-    .on(steps.MendRows, forwarding.mend_rows)
+    .on(steps.MendRows, forwarding.repair_entries)
     .on(steps.RemoveVxlan, forwarding.remove_vxlan)
     .on(steps.TellLeft, gossip.tell_left)
     # The cluster store

@@ -82,7 +82,7 @@ def label_node(step: LabelNode, world: World) -> None:
     manager, id_ = world.engine(step.via), swarm.member(world.engine(step.host)).node
 
     def label() -> None:
-        node = swarm.look_at_nodes(manager).nodes.get(id_)
+        node = swarm.gather_nodes(manager).nodes.get(id_)
         if node is None:
             raise EngineError(f"{step.via} does not list its node", hint="run the same command again")
         manager.change_node(id_, node.version, {**node.spec, "Labels": dict(step.labels)})
@@ -131,7 +131,7 @@ def take_over_swarm(step: TakeOverSwarm, world: World) -> None:
 
     def leads() -> bool:
         try:
-            return any(node.leader and node.ready for node in swarm.look_at_nodes(engine).nodes.values())
+            return any(node.leader and node.ready for node in swarm.gather_nodes(engine).nodes.values())
         except EngineError as e:
             if e.status not in (500, 503):
                 raise
@@ -156,7 +156,7 @@ def change_role(step: ChangeRole, world: World) -> None:
 
     def changed() -> bool:
         try:
-            node = swarm.look_at_nodes(engine).nodes.get(step.node)
+            node = swarm.gather_nodes(engine).nodes.get(step.node)
         except EngineError as e:
             if e.status != 503:
                 raise

@@ -80,7 +80,7 @@ def _change(
     the facts from before the change."""
 
     def changed() -> SwarmFacts | None:
-        facts = swarm.look_at_nodes(engine)
+        facts = swarm.gather_nodes(engine)
         cluster = facts.cluster
         try:
             engine.change_cluster(
@@ -100,7 +100,7 @@ def _change(
 def renew_authority(step: RenewAuthority, world: World) -> None:
     """If a renewal is already under way, wait for that one: a second one would be of no use."""
     engine = world.engine(step.host)
-    before = swarm.look_at_nodes(engine)
+    before = swarm.gather_nodes(engine)
     if not before.cluster.rotating:
         before = _change(engine, _with_new_authority, world)
     reported = len(before.nodes) + 1
@@ -109,7 +109,7 @@ def renew_authority(step: RenewAuthority, world: World) -> None:
     def renewed() -> bool:
         nonlocal reported
         try:
-            facts = swarm.look_at_nodes(engine)
+            facts = swarm.gather_nodes(engine)
         except EngineError as e:
             # Managers may elect another leader while they take their new certificates.
             if e.status not in (500, 503):

@@ -192,7 +192,7 @@ def parse_dockerd(results: Sequence[Result]) -> Dockerd | Absent:
 DOCKERD = Question(DOCKERD_QUERIES, parse_dockerd)
 
 
-def look_at_engine(engine: EngineReader, dockerd: Dockerd | Absent) -> Engine | Absent:
+def gather_engine(engine: EngineReader, dockerd: Dockerd | Absent) -> Engine | Absent:
     """Ask the engine for its state. `Absent` if Docker is not installed."""
     return dockerd if isinstance(dockerd, Absent) else with_program(ask_engine(engine), dockerd)
 

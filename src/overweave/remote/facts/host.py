@@ -186,11 +186,11 @@ def _look(reader: Reader) -> tuple[Answers, Engine | Absent]:
         if found.running and not unit.active:
             answers = _ask(reader)
         elif unit.active and not (found.running or found.hangs or found.last_words):
-            return answers, engine.look_at_engine(reader.engine, dockerd)
+            return answers, engine.gather_engine(reader.engine, dockerd)
     return answers, engine.with_program(found, dockerd)
 
 
-def look_at_host(reader: Reader, known: Engine | None = None) -> HostFacts:
+def gather_host(reader: Reader, known: Engine | None = None) -> HostFacts:
     """Raises `ConnectionProblem` if the host can't be reached. An engine that is ``known`` is not asked."""
     name = reader.host.name
     try:

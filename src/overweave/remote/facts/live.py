@@ -103,7 +103,7 @@ class Live:
         )
 
 
-def look_at_overlay(reader: Reader, *, engine_died: bool = False) -> HostLive:
+def gather_overlay(reader: Reader, *, engine_died: bool = False) -> HostLive:
     """Needs one round trip, and one call to the engine, unless that has died: the call would hang.
 
     Raises `ConnectionProblem` if the host can't be reached. Raises `OverweaveError` if not even the host's

@@ -41,7 +41,7 @@ def root_of(host: HostFacts) -> str:
     return (host.engine.root if isinstance(host.engine, Engine) else "") or "/var/lib/docker"
 
 
-def look_at_machine(reader: Reader, host: HostFacts, *, clock: Clock, flows: Sequence[Flow] = ()) -> Machine:
+def gather_machine(reader: Reader, host: HostFacts, *, clock: Clock, flows: Sequence[Flow] = ()) -> Machine:
     """Ask a host in one round trip, or two if one of its ``flows`` takes an unexpected route. Raises
     `ConnectionProblem` if it can't be reached."""
     carrying = [i.name for i in host.interfaces.all if i.addresses and not i.is_dockers]

@@ -77,7 +77,7 @@ class HostNetworks:
         return self.namespaces.get(HOST)
 
 
-def look_at_networks(reader: Reader, *, devices: bool) -> HostNetworks:
+def gather_networks(reader: Reader, *, devices: bool) -> HostNetworks:
     """Needs one round trip. ``devices``: also look at those of the host itself and of each sandbox, not only
     at those of overlays.
 

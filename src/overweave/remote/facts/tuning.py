@@ -36,7 +36,7 @@ def tuned(reader: Reader) -> tuple[str, ...]:
     return _kinds(*reader.ask(_THERE))
 
 
-def look_at_link(reader: Reader, interface: str) -> LinkSettings:
+def gather_link(reader: Reader, interface: str) -> LinkSettings:
     link = query("ip", "-json", "link", "show", "dev", interface)
     return parse_link(interface, reader.ask(query_script(_ETHTOOL, interface), link, _THERE))
 

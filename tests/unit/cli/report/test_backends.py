@@ -8,9 +8,9 @@ import json
 import pytest
 from tests.golden.site import Site, inventory_of
 
+from overweave.backends.choice import abilities
 from overweave.cli.report import data, text
 from overweave.cli.report.terminal import SafeConsole
-from overweave.overlay.backend import abilities
 
 NEW = {"version": "26.1.5+dfsg1"}
 DEBIAN_12 = {"version": "20.10.24+dfsg1", "speaks_consul": False}

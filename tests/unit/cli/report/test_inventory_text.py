@@ -12,11 +12,11 @@ import pytest
 import yaml
 from tests.golden.site import Site, inventory_of
 
+from overweave.backends import choice as backend
 from overweave.cli.report.inventory import inventory as text_of
 from overweave.core.model import Access, Fleet, Host, Tunnel
 from overweave.inventory import load
 from overweave.inventory.schema import schema
-from overweave.overlay import backend
 from overweave.overlay.plan import plan_deployment
 
 PLAIN = {"store": {}, "images": {}}

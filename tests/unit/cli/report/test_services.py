@@ -6,8 +6,8 @@ import json
 
 from tests.unit.overlay.proof.test_service_matrix import proof
 
+from overweave.backends.swarm.services.matrix import VIRTUAL
 from overweave.cli.report import services_data, services_text, text
-from overweave.swarm.services.matrix import VIRTUAL
 
 TOLD = """\
 from  round robin  virtual address  host port  mesh port

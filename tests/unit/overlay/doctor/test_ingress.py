@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from overweave.overlay.doctor import ingress
+from overweave.backends.swarm.doctor import ingress
 from overweave.overlay.doctor.places import find
 from overweave.remote.facts.engine import parse_network
 from overweave.remote.steps import RestartEngine

@@ -10,8 +10,8 @@ from tests.unit.overlay.doctor.overlay import Overlay, address, vtep
 from tests.unit.overlay.doctor.swarmed import NETWORK, SwarmOverlay, joined
 from tests.unit.overlay.preflight.test_machines import CLEAN, firewall
 
+from overweave.backends.swarm.preflight.swarm_nodes import CLOSED
 from overweave.overlay.doctor.checks import faults
-from overweave.overlay.preflight.swarm_nodes import CLOSED
 from overweave.remote.facts.store.records import Endpoint
 from overweave.remote.facts.swarm.addresses import Assigned
 from overweave.remote.facts.swarm.certificate import NodeCertificate

@@ -8,7 +8,7 @@ from tests.unit.overlay.doctor.overlay import link
 from tests.unit.overlay.doctor.swarmed import DEVICE, SPACE, VNI, SwarmOverlay
 from tests.unit.sessions import Fleet
 
-from overweave.overlay.doctor.bring_back import plan_return
+from overweave.backends.swarm.doctor.bring_back import plan_return
 from overweave.remote.facts.namespaces import FOLDER
 from overweave.remote.steps import JoinSwarm, RemoveVxlan
 

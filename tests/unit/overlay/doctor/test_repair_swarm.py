@@ -6,7 +6,7 @@ import pytest
 from tests.unit.sessions import NETWORK, Fleet
 
 from overweave.core.errors import EngineError
-from overweave.overlay.doctor.examine import examine, look_at_all
+from overweave.overlay.doctor.examine import examine, gather_all
 from overweave.overlay.doctor.plan import plan_repair
 from overweave.remote.facts.store.records import Endpoint
 
@@ -45,7 +45,7 @@ def told(checkup):
 
 
 def test_networks_nodes_and_peers_come_from_the_engines(fleet):
-    live = look_at_all(fleet.session())
+    live = gather_all(fleet.session())
     assert [network.name for network in live.records.networks.values()] == ["overweave"]
     assert live.records.nodes == {"10.0.0.11:", "10.0.0.12:", "10.0.0.13:"}
     everybody = frozenset({"10.0.0.11", "10.0.0.12", "10.0.0.13"})
@@ -55,7 +55,7 @@ def test_networks_nodes_and_peers_come_from_the_engines(fleet):
 
 def test_the_address_of_a_service_is_its_engines_and_not_stale(fleet):
     fleet.engines["host2"].overlays["overweave"]["Containers"] = {"lb-overweave": SERVICE}
-    live = look_at_all(fleet.session())
+    live = gather_all(fleet.session())
     address, mac = "10.211.0.9", "02:42:0a:d3:00:09"
     assert live.records.endpoints == (
         Endpoint("e9", "overweave-endpoint", NETWORK, address, mac, "10.0.0.12"),
@@ -66,7 +66,7 @@ def test_the_address_of_a_service_is_its_engines_and_not_stale(fleet):
 def test_an_engine_that_is_down_is_not_asked_for_its_networks():
     fleet = Fleet(3, **SWARM).begin()
     fleet.lose("host3")
-    live = look_at_all(fleet.session())
+    live = gather_all(fleet.session())
     assert live.hosts["host3"].attachments is None
     assert live.hosts["host3"].peers == {}
     assert "inspecting network" not in " ".join(fleet.engines["host3"].calls)
@@ -74,7 +74,7 @@ def test_an_engine_that_is_down_is_not_asked_for_its_networks():
 
 
 def test_without_a_manager_that_answers_there_are_no_records():
-    live = look_at_all(Fleet(2, **SWARM).session())
+    live = gather_all(Fleet(2, **SWARM).session())
     assert (live.records, live.facts.swarm) == (None, None)
 
 
@@ -129,7 +129,7 @@ def test_an_engine_that_fails_inside_is_named(fleet):
 
     fleet.engines["host2"].network = network
     with pytest.raises(EngineError) as caught:
-        look_at_all(fleet.session())
+        gather_all(fleet.session())
     assert str(caught.value) == (
         f"host2: inspecting network {NETWORK}: the engine gave up\n"
         "  -> see `journalctl -u docker` on the host"

@@ -10,8 +10,10 @@ from tests.golden.site import Site, inventory_of
 from tests.unit.overlay.doctor.overlay import Overlay, address, forwarding, link, mac, vtep
 from tests.unit.overlay.doctor.swarmed import DEVICE, NETWORK, SPACE, VNI, SwarmOverlay, joined, swarm_space
 
+from overweave.backends.cluster_store.doctor import backups, certificates, gossip
+from overweave.backends.swarm.doctor import swarm
 from overweave.core.findings import Severity
-from overweave.overlay.doctor import backups, capacity, certificates, endpoints, engines, gossip, swarm
+from overweave.overlay.doctor import capacity, endpoints, engines
 from overweave.overlay.doctor.checks import CHECKS, OF_A_STORE, OF_A_SWARM, faults
 from overweave.overlay.doctor.fault import MOMENT
 from overweave.overlay.doctor.plan import plan_repair

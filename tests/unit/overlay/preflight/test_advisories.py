@@ -9,8 +9,8 @@ import pytest
 from tests.golden.site import Site, inventory_of
 from tests.unit.cli.report.test_backends import shown
 
+from overweave.backends.choice import abilities
 from overweave.core.render import script
-from overweave.overlay.backend import abilities
 from overweave.overlay.preflight.advisories import CONDITIONS, UPGRADE, engines, of_upgrade, table
 from overweave.overlay.preflight.checks import findings
 from overweave.remote.firewall.iptables import parse_iptables

@@ -6,9 +6,9 @@ import pytest
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import deployed
 
+from overweave.backends.cluster_store.preflight.engine import store_support
 from overweave.core.engine_versions import version
 from overweave.overlay.plan import plan_deployment
-from overweave.overlay.preflight.engine import store_support
 from overweave.remote.journal import causes
 
 

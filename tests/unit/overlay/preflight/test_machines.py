@@ -8,10 +8,10 @@ from ipaddress import IPv4Address
 import pytest
 from tests.golden.site import Site, inventory_of
 
+from overweave.backends.cluster_store.preflight import store
 from overweave.core.errors import NoWayToPorts
 from overweave.core.model import SPEC_LABEL
 from overweave.overlay.preflight import firewall as firewalls
-from overweave.overlay.preflight import store
 from overweave.overlay.preflight.checks import findings
 from overweave.overlay.preflight.kernel import encryption
 from overweave.remote.facts.between.paths import PairFacts, Path, Travel

@@ -9,10 +9,10 @@ import pytest
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import begun, deployed
 
+from overweave.backends.swarm.preflight.swarm_nodes import CLOSED, availability, known_by, refused
 from overweave.overlay.anchor import anchors
 from overweave.overlay.preflight import identity
 from overweave.overlay.preflight.checks import findings
-from overweave.overlay.preflight.swarm_nodes import CLOSED, availability, known_by, refused
 from overweave.remote.facts.interfaces import Interface, Interfaces
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 

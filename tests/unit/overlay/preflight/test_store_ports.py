@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 from tests.golden.site import Site, inventory_of
 
+from overweave.backends.cluster_store.preflight.store import ports
 from overweave.overlay.preflight.needed_ports import listens
-from overweave.overlay.preflight.store import ports
 from overweave.remote.facts.between.report import Port
 
 GRPC = Port("tcp", 8503)

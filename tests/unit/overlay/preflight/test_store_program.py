@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 from tests.golden.site import Site, inventory_of
 
+from overweave.backends.cluster_store.preflight.store_program import programs
 from overweave.core.findings import Severity
-from overweave.overlay.preflight.store_program import programs
 
 
 def found(versions=None, *, without=(), **store):

@@ -8,16 +8,11 @@ import pytest
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import begun, deployed
 
+from overweave.backends.swarm.preflight.swarm import engine_support, membership, network_name, new_settings
 from overweave.core.findings import Severity
 from overweave.core.names import SWARM_NAMES
 from overweave.overlay.preflight import checks as everything
 from overweave.overlay.preflight.needed_ports import listens, needs
-from overweave.overlay.preflight.swarm import (
-    engine_support,
-    membership,
-    network_name,
-    new_settings,
-)
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 
 SWARM = {"backend": "swarm", "store": {}}

@@ -8,8 +8,8 @@ import pytest
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import deployed
 
+from overweave.backends.swarm.preflight.swarm_nodes import known_by
 from overweave.overlay.preflight import tunnel
-from overweave.overlay.preflight.swarm_nodes import known_by
 from overweave.remote.facts.between.paths import HostEnd, PairFacts
 from overweave.remote.facts.between.report import Port, Taken
 from overweave.remote.facts.survey import Survey

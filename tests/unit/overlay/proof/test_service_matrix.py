@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from overweave.overlay.proof.matrix import Verdict
-from overweave.swarm.services.matrix import (
+from overweave.backends.swarm.services.matrix import (
     HOST_PORT,
     KINDS,
     MESH_PORT,
@@ -16,6 +15,7 @@ from overweave.swarm.services.matrix import (
     judge_round_robin,
     judge_virtual_address,
 )
+from overweave.overlay.proof.matrix import Verdict
 
 NODES = {"n1": "a", "n2": "b", "n3": "c"}
 OK = Verdict(True, "3 hosts answer")

@@ -7,11 +7,11 @@ from types import SimpleNamespace
 import pytest
 from tests.contract.fakes import FakeClock, FakeEngine
 
+from overweave.backends.swarm.services import probe as services
+from overweave.backends.swarm.services.matrix import judge_ports
 from overweave.core.errors import DeadlineExceeded, EngineError
 from overweave.core.model import PROBE_LABEL
 from overweave.core.parallel import Cancel
-from overweave.swarm.services import probe as services
-from overweave.swarm.services.matrix import judge_ports
 
 
 @pytest.fixture

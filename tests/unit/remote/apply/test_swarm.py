@@ -13,7 +13,7 @@ from overweave.core.parallel import Cancel
 from overweave.remote.apply.run import apply
 from overweave.remote.apply.swarm import LEAVE_SECONDS, SECONDS
 from overweave.remote.apply.world import World
-from overweave.remote.facts.swarm.nodes import look_at_nodes, member, parse_member
+from overweave.remote.facts.swarm.nodes import gather_nodes, member, parse_member
 from overweave.remote.steps import (
     ChangeAutolock,
     ChangeRole,
@@ -83,7 +83,7 @@ def test_a_swarm_is_begun_and_joined_and_its_first_manager_tells_the_token(hosts
     assert (hosts.member("a").manager, hosts.member("a").port) == (True, 4790)
     hosts.do(hosts.join("b", manager=True), hosts.join("c", via="b"))
     assert [hosts.member(n).manager for n in "abc"] == [True, True, False]
-    assert [(n.name, n.role, n.leader) for n in look_at_nodes(hosts.engine("b")).nodes.values()] == [
+    assert [(n.name, n.role, n.leader) for n in gather_nodes(hosts.engine("b")).nodes.values()] == [
         ("a", "manager", True),
         ("b", "manager", False),
         ("c", "worker", False),
@@ -166,10 +166,10 @@ def test_labels_and_availability_of_a_node_stay_as_they_are(hosts):
     hosts.begin()
     hosts.do(hosts.join("b"))
     engine, id_ = hosts.engine("a"), hosts.member("b").node
-    node = look_at_nodes(engine).nodes[id_]
+    node = gather_nodes(engine).nodes[id_]
     engine.change_node(id_, node.version, {**node.spec, "Labels": {"rack": "2"}, "Availability": "drain"})
     hosts.do(hosts.role("b", True))
-    spec = look_at_nodes(engine).nodes[id_].spec
+    spec = gather_nodes(engine).nodes[id_].spec
     assert spec == {"Labels": {"rack": "2"}, "Availability": "drain", "Role": "manager"}
 
 
@@ -267,10 +267,10 @@ def test_hosts_leave_and_are_taken_off_the_list_and_twice_is_no_error(hosts):
     for _ in range(2):
         hosts.do(LeaveSwarm("b", "why"))
         assert not hosts.member("b").there
-    assert look_at_nodes(hosts.engine("a")).nodes[node].state == "down"
+    assert gather_nodes(hosts.engine("a")).nodes[node].state == "down"
     for _ in range(2):
         hosts.do(RemoveNode("a", "why", node, "b"))
-        assert list(look_at_nodes(hosts.engine("a")).nodes) == [hosts.member("a").node]
+        assert list(gather_nodes(hosts.engine("a")).nodes) == [hosts.member("a").node]
     hosts.do(LeaveSwarm("a", "why"))
     assert not hosts.member("a").there
 
@@ -317,7 +317,7 @@ def test_one_manager_takes_the_swarm_over_and_the_others_are_its_workers(hosts):
     hosts.do(hosts.join("b", manager=True), hosts.join("c"))
     hosts.engine("b").swarm.lose(hosts.member("b").node)
     hosts.do(TakeOverSwarm("a", "why", "10.0.0.1"))
-    nodes = look_at_nodes(hosts.engine("a")).nodes.values()
+    nodes = gather_nodes(hosts.engine("a")).nodes.values()
     assert [(node.name, node.role, node.leader) for node in nodes] == [
         ("a", "manager", True),
         ("b", "worker", False),
@@ -367,7 +367,7 @@ def test_a_worker_takes_nothing_over(hosts):
 
 
 def authorities(hosts):
-    facts = look_at_nodes(hosts.engine("a"))
+    facts = gather_nodes(hosts.engine("a"))
     return facts.cluster.authority, {node.authority for node in facts.nodes.values()}
 
 
@@ -472,13 +472,13 @@ def test_managers_lock_themselves_and_start_without_a_key_again(hosts):
     engine = hosts.engine("a")
     engine.swarm.spec["EncryptionConfig"] = {"Other": 1}
     hosts.do(ChangeAutolock("a", "why", True))
-    assert look_at_nodes(engine).cluster.autolock
+    assert gather_nodes(engine).cluster.autolock
     assert engine.swarm.spec["EncryptionConfig"] == {"Other": 1, "AutoLockManagers": True}
     key = engine.unlock_key()
     hosts.do(RenewUnlockKey("a", "why"))
     assert engine.unlock_key() != key
     hosts.do(ChangeAutolock("a", "why", False))
-    assert not look_at_nodes(engine).cluster.autolock
+    assert not gather_nodes(engine).cluster.autolock
     assert engine.unlock_key().reveal() == ""
 
 

@@ -18,7 +18,7 @@ from overweave.remote.facts.engine import (
     DaemonJson,
     NetworkFact,
     Pool,
-    look_at_engine,
+    gather_engine,
     parse_daemon_json,
     parse_dockerd,
 )
@@ -60,12 +60,12 @@ def asked(version="Docker version 20.10.5+dfsg1, build 55c4c88\n", stores="consu
 )
 def test_where_an_engine_keeps_its_images(status, in_containerd, on_loop):
     info = CAPTURED["info"] | {"DriverStatus": status}
-    found = look_at_engine(Told(CAPTURED | {"info": info}), asked())
+    found = gather_engine(Told(CAPTURED | {"info": info}), asked())
     assert (found.in_containerd, found.on_loop) == (in_containerd, on_loop)
 
 
 def test_the_captured_engine_of_a_store_host():
-    found = look_at_engine(Told(CAPTURED), asked(version=""))
+    found = gather_engine(Told(CAPTURED), asked(version=""))
     assert (found.running, found.version, found.reason) == (True, "20.10.5+dfsg1", "")
     assert (found.speaks_consul, found.swarm) == (True, False)
     assert found.containers == (
@@ -88,14 +88,14 @@ def test_the_captured_engine_of_a_store_host():
 
 
 def test_an_engine_that_is_down_says_why_and_its_version():
-    found = look_at_engine(Told(None), asked(stores=""))
+    found = gather_engine(Told(None), asked(stores=""))
     assert (found.running, found.version, found.speaks_consul) == (False, "20.10.5+dfsg1", False)
     assert found.reason == "reading the engine's state: the engine does not answer"
     assert (found.containers, found.images, found.volumes, found.networks) == ((), set(), set(), ())
 
 
 def test_no_dockerd_is_no_engine():
-    assert look_at_engine(Told(None), asked(version=(127, ""))) == Absent(
+    assert gather_engine(Told(None), asked(version=(127, ""))) == Absent(
         "Docker is not installed: there is no dockerd"
     )
 
@@ -113,7 +113,7 @@ def test_no_dockerd_is_no_engine():
     ],
 )
 def test_swarm_mode(swarm, active):
-    assert look_at_engine(Told(CAPTURED | {"info": {"Swarm": swarm}}), asked()).swarm is active
+    assert gather_engine(Told(CAPTURED | {"info": {"Swarm": swarm}}), asked()).swarm is active
 
 
 POOL = {
@@ -148,7 +148,7 @@ def test_odd_but_legal_objects():
             },
         ],
     }
-    found = look_at_engine(Told(said), asked())
+    found = gather_engine(Told(said), asked())
     assert found.version == "20.10.5+dfsg1"
     assert found.containers == (Container("?", "", False, {}), Container("a", "x", True, {"k": "v"}))
     assert found.images == {"a:1", "b:2"}
@@ -198,7 +198,7 @@ def test_an_image_has_its_names_wherever_an_engine_shows_its_id(shown, id_, imag
         "volumes": [],
         "networks": [],
     }
-    found = look_at_engine(Told(told), asked())
+    found = gather_engine(Told(told), asked())
     assert found.images == {"busybox:1", "a:latest", f"busybox@{IDS[0]}"}
     assert found.containers[0].image == image
 
@@ -259,10 +259,10 @@ JSON = st.recursive(
 @given(st.fixed_dictionaries(dict.fromkeys(CAPTURED, JSON)))
 def test_no_answer_breaks_the_parser_other_than_as_the_caller_expects(said):
     try:
-        look_at_engine(Told(said), asked())
+        gather_engine(Told(said), asked())
     except (ValueError, KeyError, TypeError, AttributeError):
         return
 
 
 def test_a_version_that_dockerd_can_not_tell_is_still_an_engine():
-    assert look_at_engine(Told(None), asked(version="", stores=MISSING)).version == ""
+    assert gather_engine(Told(None), asked(version="", stores=MISSING)).version == ""

@@ -51,9 +51,9 @@ def test_a_server_is_known_with_its_addresses_and_one_that_has_not_begun_has_non
 
 def test_a_server_tells_who_leads_and_how_far_it_is():
     server = ServerState("8e9e05c52164694d", "Leader", "8e9e05c52164694d", True, "3.4.23", 2, 71)
-    assert etcd.look_at_server(Says(STATS)) == server
+    assert etcd.gather_server(Says(STATS)) == server
     lost = STATS | {"state": "StateCandidate", "leaderInfo": {}, "health": "false"}
-    found = etcd.look_at_server(Says(lost))
+    found = etcd.gather_server(Says(lost))
     assert (found.state, found.leader, found.healthy) == ("StateCandidate", "", False)
 
 
@@ -63,9 +63,9 @@ def test_a_server_tells_who_leads_and_how_far_it_is():
         (etcd.members, {"id": "1", "name": "n", "peerURLs": []}, "a server: IndexError"),
         (etcd.members, {"id": 1, "name": "n", "peerURLs": ["x"]}, "a server: ValueError"),
         (etcd.members, [], "a server: TypeError"),
-        (etcd.look_at_server, STATS | {"index": -1}, "what a server says of itself: ValueError"),
-        (etcd.look_at_server, STATS | {"leaderInfo": None}, "what a server says of itself: AttributeError"),
-        (etcd.look_at_server, {}, "what a server says of itself: KeyError"),
+        (etcd.gather_server, STATS | {"index": -1}, "what a server says of itself: ValueError"),
+        (etcd.gather_server, STATS | {"leaderInfo": None}, "what a server says of itself: AttributeError"),
+        (etcd.gather_server, {}, "what a server says of itself: KeyError"),
         (lambda store: etcd.keys(store, "docker/"), {"index": 1}, "its keys: KeyError"),
         (lambda store: etcd.keys(store, "docker/"), {"index": 1, "node": 7}, "its keys: AttributeError"),
     ],

@@ -10,7 +10,7 @@ from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveErr
 from overweave.core.model import Access, Host
 from overweave.remote.facts.before import Before
 from overweave.remote.facts.engine import BUILT_WITH
-from overweave.remote.facts.host import look_at_host
+from overweave.remote.facts.host import gather_host
 
 from .answers import answers
 from .test_engine import CAPTURED, Told
@@ -50,13 +50,13 @@ class Asked:
 
 def test_a_host_whose_engine_woke_up_meanwhile_is_asked_again():
     reader = Asked(TOLD | {"-p LoadState": SHOWN.replace("ActiveState=active", "ActiveState=inactive")})
-    assert look_at_host(reader).engine.running
+    assert gather_host(reader).engine.running
     assert reader.round_trips == 2
 
 
 def test_all_facts_come_in_one_round_trip():
     reader = Asked(TOLD)
-    facts = look_at_host(reader)
+    facts = gather_host(reader)
     assert reader.round_trips == 1
     assert (facts.name, facts.reached_at, facts.identity.hostname) == ("web1", "10.96.0.11", "box")
     assert (facts.unit.main_pid, facts.unit.exec_start.split()[0]) == (921, "/usr/bin/dockerd")
@@ -71,7 +71,7 @@ def test_all_facts_come_in_one_round_trip():
 def test_only_the_program_of_an_old_engine_is_searched_for_its_stores(version, searched):
     engine = CAPTURED | {"info": CAPTURED["info"] | {"ServerVersion": version}}
     reader = Asked(TOLD | {"--cluster-store=consul": ""}, engine)
-    found = look_at_host(reader).engine
+    found = gather_host(reader).engine
     assert (reader.round_trips, found.speaks_consul, found.speaks_etcd) == (1 + searched, False, searched)
 
 
@@ -83,7 +83,7 @@ def test_a_bare_host_without_docker():
         "/var/lib/overweave/before.json": "",
         "test -d": (1, ""),
     }
-    facts = look_at_host(Asked(told, engine=None))
+    facts = gather_host(Asked(told, engine=None))
     assert facts.unit.why == "systemd has no unit docker.service"
     assert facts.engine.why == "Docker is not installed: there is no dockerd"
     assert (facts.before, facts.drop_in_folder, facts.daemon_json.settings) == (None, False, {})
@@ -103,7 +103,7 @@ def test_a_bare_host_without_docker():
 )  # fmt: skip
 def test_what_makes_no_sense_is_an_error_of_the_host(piece, answer, reason):
     with pytest.raises(OverweaveError) as caught:
-        look_at_host(Asked(TOLD | {piece: answer}))
+        gather_host(Asked(TOLD | {piece: answer}))
     assert str(caught.value) == (
         f"web1: the host's answer can't be read: {reason}\n"
         "  -> please report this with the output of `ip -json address` and `docker info`"
@@ -114,9 +114,9 @@ def test_errors_of_the_tree_get_the_host():
     with pytest.raises(
         CommandFailed, match=r"^web1: `ip -json -4 route show` ended with exit code 1 and no output"
     ):
-        look_at_host(Asked(TOLD | {"ip -json -4 route": (1, "")}))
+        gather_host(Asked(TOLD | {"ip -json -4 route": (1, "")}))
 
 
 def test_a_host_that_can_not_be_asked_is_no_absent_docker():
     with pytest.raises(ConnectionProblem):
-        look_at_host(Asked(ConnectionProblem("gone", host="web1")))
+        gather_host(Asked(ConnectionProblem("gone", host="web1")))

@@ -74,7 +74,7 @@ def test_an_engine_that_lies_is_an_error_of_its_host(tmp_path, raw):
 
     host = FakeHost(Host("h", Access("10.0.0.1")), tmp_path / "h", Liar("h"))
     with pytest.raises(OverweaveError, match=r"^h: the engine's containers make no sense: ") as caught:
-        live.look_at_overlay(host)
+        live.gather_overlay(host)
     assert caught.value.hint == "please report this with the output of `docker ps -a`"
 
 
@@ -110,7 +110,7 @@ def test_a_host_whose_namespaces_could_not_be_looked_at_is_an_error_and_not_one_
     with pytest.raises(
         OverweaveError, match=r"^h: its network namespaces could not be looked at: "
     ) as caught:
-        live.look_at_overlay(Blind(host(tmp_path), status, parts))
+        live.gather_overlay(Blind(host(tmp_path), status, parts))
     assert str(caught.value).startswith("h: its network namespaces could not be looked at: ip: not found\n")
     assert caught.value.hint == "is iproute2 4.13 or later there, and nsenter?"
 

@@ -18,7 +18,7 @@ from overweave.remote.facts.swarm.migration import (
     Pool,
     Seat,
     Wired,
-    look_at_migration,
+    gather_migration,
 )
 
 OVERLAY = {
@@ -80,7 +80,7 @@ def looked(note="", container=CONTAINER, network=OVERLAY, running=True):
     none = frozenset()
     networks = (parse_network(OVERLAY),)
     engine_facts = Engine(running, "20.10.5", True, "", there if running else (), none, none, networks)
-    return look_at_migration(reader, SimpleNamespace(name="host1", engine=engine_facts))
+    return gather_migration(reader, SimpleNamespace(name="host1", engine=engine_facts))
 
 
 def test_networks_and_containers_with_all_that_others_of_their_names_have_to_have():
@@ -92,7 +92,7 @@ def test_a_note_says_again_what_it_was_told_with_its_lines():
     assert looked(NOTE.text()).note == NOTE
     assert looked(NOTE.text(), running=False) == Moving(NOTE)
     none = SimpleNamespace(name="h", engine=Absent("no dockerd"))
-    assert look_at_migration(SimpleNamespace(ask=lambda query: (Result(query, 0, "", ""),)), none) == Moving()
+    assert gather_migration(SimpleNamespace(ask=lambda query: (Result(query, 0, "", ""),)), none) == Moving()
 
 
 @pytest.mark.parametrize(

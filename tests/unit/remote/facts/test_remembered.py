@@ -137,22 +137,22 @@ def test_a_host_tells_of_its_overlays_and_of_containers_that_are_still_there():
     host = Told(
         *HOST_LINKS, *OVERLAY_LINKS, containers=[(LISTED, WEB), (LISTED | {"Names": ["/gone"]}, None)]
     )
-    found = remembered.look_at_remembered(host, FACTS)
+    found = remembered.gather_remembered(host, FACTS)
     assert [str(member) for member in found.joined] == ["web on h"]
     assert [segment.vni for segment in found.segments[NETWORK]] == [256]
-    assert remembered.look_at_remembered(Told(*HOST_LINKS, containers=[(LISTED, WEB)]), FACTS) == Remembered()
+    assert remembered.gather_remembered(Told(*HOST_LINKS, containers=[(LISTED, WEB)]), FACTS) == Remembered()
 
 
 def test_an_engine_that_is_down_or_in_a_swarm_remembers_nothing():
     for changes in ({"running": False}, {"member": Member("active")}):
         facts = replace(FACTS, engine=replace(FACTS.engine, **changes))
-        assert remembered.look_at_remembered(None, facts) == Remembered()
+        assert remembered.gather_remembered(None, facts) == Remembered()
 
 
 @pytest.mark.parametrize(("status", "parts"), [(0, ()), (1, HOST_LINKS)])
 def test_namespaces_that_can_not_be_looked_at_are_an_error(status, parts):
     with pytest.raises(OverweaveError) as caught:
-        remembered.look_at_remembered(Told(*parts, status=status), FACTS)
+        remembered.gather_remembered(Told(*parts, status=status), FACTS)
     assert str(caught.value) == (
         "h: its network namespaces could not be looked at: ip: not found\n"
         "  -> is iproute2 4.13 or later there, and nsenter?"
@@ -162,7 +162,7 @@ def test_namespaces_that_can_not_be_looked_at_are_an_error(status, parts):
 def test_an_engine_that_lies_is_an_error_of_its_host():
     host = Told(*HOST_LINKS, *OVERLAY_LINKS, containers=[(LISTED, WEB | {"Id": "../x"})])
     with pytest.raises(OverweaveError) as caught:
-        remembered.look_at_remembered(host, FACTS)
+        remembered.gather_remembered(host, FACTS)
     assert str(caught.value) == (
         "h: the engine's containers make no sense: ValueError: '../x' is no id\n"
         "  -> please report this with the output of `docker ps -a` and `docker inspect`"

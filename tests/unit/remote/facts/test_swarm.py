@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from overweave.core.errors import EngineError
-from overweave.remote.facts.swarm.nodes import Cluster, Member, Node, SwarmFacts, look_at_nodes, parse_member
+from overweave.remote.facts.swarm.nodes import Cluster, Member, Node, SwarmFacts, gather_nodes, parse_member
 
 CAPTURED = json.loads((Path(__file__).parent / "captured/swarm.json").read_text())
 MANAGER = "dtd6v483lttbk587slcmhte8d"
@@ -85,7 +85,7 @@ def test_why_an_engine_is_not_in_its_swarm_is_one_line():
 
 @pytest.mark.parametrize("version", CAPTURED)
 def test_the_nodes_as_their_manager_lists_them(version):
-    found = look_at_nodes(Told(CAPTURED[version]["nodes"]))
+    found = gather_nodes(Told(CAPTURED[version]["nodes"]))
     (node,) = found.nodes.values()
     assert list(found.nodes) == [CAPTURED[version]["info"]["Swarm"]["NodeID"]]
     assert node == Node(
@@ -120,7 +120,7 @@ def test_the_nodes_as_their_manager_lists_them(version):
     ],
 )
 def test_a_node_is_ready_where_its_engine_is_and_the_other_managers_reach_it(status, manager, ready):
-    (node,) = look_at_nodes(
+    (node,) = gather_nodes(
         Told([{"ID": "n", "Status": {"State": status}, "ManagerStatus": manager}])
     ).nodes.values()
     assert node.ready is ready
@@ -132,7 +132,7 @@ def test_nodes_that_say_nothing_of_themselves():
         {"ID": "n"},
         {"ID": "n", "Spec": None, "Description": None, "Status": None, "Version": None},
     ):
-        assert look_at_nodes(Told([said])) == SwarmFacts({"n": node})
+        assert gather_nodes(Told([said])) == SwarmFacts({"n": node})
 
 
 AUTHORITY = {"TrustRoot": "pem\n", "CertIssuerSubject": "MBM=", "CertIssuerPublicKey": "MFk="}
@@ -152,21 +152,21 @@ def test_what_a_swarm_is_by_itself():
         {"ID": "n", "Description": {"TLSInfo": AUTHORITY}},
         {"ID": "m", "Description": {"TLSInfo": None}},
     ]
-    found = look_at_nodes(Told(nodes, said))
+    found = gather_nodes(Told(nodes, said))
     assert found.cluster == Cluster(
         12, authority=found.nodes["n"].authority, rotating=True, external="https://ca .example", autolock=True
     )
     assert found.cluster.spec == said["Spec"]
     assert found.cluster.authority.split() == ["pem", "MFk="]
     assert found.nodes["m"].authority == ""
-    assert look_at_nodes(Told([])).cluster == Cluster()
+    assert gather_nodes(Told([])).cluster == Cluster()
 
 
 def test_a_swarm_without_a_leader():
     assert SwarmFacts({}).leader == ""
     said = copy.deepcopy(CAPTURED["20.10.5"]["nodes"])
     del said[0]["ManagerStatus"]["Leader"]
-    assert look_at_nodes(Told(said)).leader == ""
+    assert gather_nodes(Told(said)).leader == ""
 
 
 def test_an_engine_that_is_no_manager_can_not_be_asked():
@@ -175,7 +175,7 @@ def test_an_engine_that_is_no_manager_can_not_be_asked():
             raise EngineError("listing the swarm's nodes: This node is not a swarm manager.", status=503)
 
     with pytest.raises(EngineError, match="not a swarm manager"):
-        look_at_nodes(NoManager())
+        gather_nodes(NoManager())
 
 
 WORDS = [
@@ -201,7 +201,7 @@ def test_no_answer_breaks_the_parsers_other_than_as_the_caller_expects(info, nod
     with contextlib.suppress(ValueError, KeyError, TypeError, AttributeError):
         assert isinstance(parse_member(info), Member)
     with contextlib.suppress(EngineError):
-        assert isinstance(look_at_nodes(Told(nodes, cluster)), SwarmFacts)
+        assert isinstance(gather_nodes(Told(nodes, cluster)), SwarmFacts)
 
 
 @pytest.mark.parametrize(
@@ -216,7 +216,7 @@ def test_no_answer_breaks_the_parsers_other_than_as_the_caller_expects(info, nod
 )
 def test_nodes_that_make_no_sense_are_an_error_of_ours(said, why):
     with pytest.raises(EngineError) as caught:
-        look_at_nodes(Told(said))
+        gather_nodes(Told(said))
     assert str(caught.value) == (
         f"the swarm's nodes make no sense: {why}\n  -> please report this with the output of `docker node ls`"
     )
@@ -241,7 +241,7 @@ def test_values_of_another_type_are_refused(change):
 
 def test_names_are_printable_and_bounded():
     said = {"ID": "n\n1", "Description": {"Hostname": "h\x1b[2J" + "x" * 9000}}
-    (node,) = look_at_nodes(Told([said])).nodes.values()
+    (node,) = gather_nodes(Told([said])).nodes.values()
     assert node.id == "n 1"
     assert node.name.startswith("h [2Jxx")
     assert len(node.name) == 4096

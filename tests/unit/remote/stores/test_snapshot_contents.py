@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.contract.fakes import snapshot
 
+from overweave.backends.cluster_store.backup.snapshot import Contents, read_snapshot
 from overweave.core.errors import UsageError
-from overweave.store.backup.snapshot import Contents, read_snapshot
 
 REAL = Path(__file__).parent / "captured/20261122T052555Z-index121-consul1.8.7.snap"
 HEAD = msgpack.packb({"LastIndex": 9})

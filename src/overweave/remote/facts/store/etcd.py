@@ -51,7 +51,7 @@ def members(store: EtcdStore) -> tuple[Member, ...]:
     return tuple(_parse(_member, raw, "a server") for raw in store.members())
 
 
-def look_at_server(store: EtcdStore) -> ServerState:
+def gather_server(store: EtcdStore) -> ServerState:
     return _parse(_parse_server, store.server(), "what a server says of itself")
 
 

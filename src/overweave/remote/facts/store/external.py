@@ -28,7 +28,7 @@ class External:
     proxy: EngineProxy = NO_PROXY
 
 
-def look_at_external_store(reader: Reader, store: ClusterStore, where: Store) -> External:
+def gather_external_store(reader: Reader, store: ClusterStore, where: Store) -> External:
     """Ask ``store`` from the host of ``reader``. Raises only errors of the connection to that host."""
     try:
         reader.stream(where.external, where.port).close()

@@ -85,7 +85,7 @@ class Remembered:
     segments: Mapping[str, tuple[Segment, ...]] = field(default_factory=dict)
 
 
-def look_at_remembered(reader: Reader, host: HostFacts) -> Remembered:
+def gather_remembered(reader: Reader, host: HostFacts) -> Remembered:
     """The result is empty if the engine does not run or is in a swarm. Raises `EngineError`, and
     `OverweaveError` if an answer makes no sense or the namespaces can't be read."""
     if not isinstance(host.engine, Engine) or not host.engine.running or host.engine.swarm:

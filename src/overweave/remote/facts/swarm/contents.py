@@ -44,7 +44,7 @@ class Contents:
     joined: tuple[Joined, ...] = ()
 
 
-def look_at_contents(engine: EngineReader) -> Contents | None:
+def gather_contents(engine: EngineReader) -> Contents | None:
     """Ask a manager. None if it does not answer."""
     try:
         answers = (engine.services(), engine.secrets(), engine.configs(), engine.volumes(), engine.joined())

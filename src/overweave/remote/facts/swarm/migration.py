@@ -112,7 +112,7 @@ class Moving:
     containers: Mapping[str, Wired] = field(default_factory=dict)
 
 
-def look_at_migration(reader: Reader, host: HostFacts) -> Moving:
+def gather_migration(reader: Reader, host: HostFacts) -> Moving:
     """Raises `EngineError` if an answer makes no sense, and `Refused` if the note can't be read."""
     (result,) = reader.ask(QUERY)
     note = _note(result.stdout, host.name)

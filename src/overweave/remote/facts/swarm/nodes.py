@@ -157,7 +157,7 @@ def locks(reader: Reader, root: str) -> bool:
     return result.ok
 
 
-def look_at_nodes(engine: EngineReader) -> SwarmFacts:
+def gather_nodes(engine: EngineReader) -> SwarmFacts:
     """Ask a manager. Raises `EngineError` if the swarm has no leader, or the answer makes no sense."""
     nodes, cluster = engine.nodes(), engine.cluster()
     with reading_answer("the swarm's nodes make no sense", "`docker node ls`"):

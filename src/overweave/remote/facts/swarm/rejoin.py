@@ -64,7 +64,7 @@ def read_note(reader: Reader) -> Rejoin:
         ) from e
 
 
-def look_at_seats(reader: Reader, engine: Engine) -> Seats:
+def gather_seats(reader: Reader, engine: Engine) -> Seats:
     """How the users' running containers are on the swarm's networks. Stopped ones find them again by name."""
     networks = {network.name for network in engine.networks if network.scope == "swarm"}
     users = (c for c in engine.containers if (c.running or c.paused) and not NOBODYS & c.labels.keys())

@@ -1,0 +1,140 @@
+"""Choose the backend of an overlay: the inventory's, else the one in use, else one that all engines have.
+Pure.
+
+If no backend fits all hosts, the choice is the best store, and preflight names the engines that can't use it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
+from overweave.core.findings import Finding
+from overweave.core.model import AUTO, CONSUL, IMAGES, SWARM, TITLES, Fleet
+from overweave.overlay.preflight.engine_settings import forbidding_swarm
+from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.host import HostFacts
+
+from .cluster_store import placement
+
+FIRST_WITH_ATTACHABLE = (1, 13)
+
+
+def settle_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
+    """The fleet with its backend, and with the hosts marked that run servers of the store or manage the
+    swarm."""
+    if fleet.backend == AUTO:
+        fleet = replace(fleet, backend=choose_backend(fleet, hosts)[0])
+    if fleet.backend in IMAGES:
+        fleet = replace(fleet, store=fleet.store.of_kind(fleet.backend))
+    return _with_managers(fleet, hosts) if fleet.in_swarm else placement.mark_servers(fleet, hosts)
+
+
+def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, str]:
+    """The backend that ``auto`` stands for, and why."""
+    engines = {n: e for n in fleet.names if isinstance(e := hosts[n].engine, Engine)}
+    for name in fleet.names:
+        if kind := placement.kind_known_to(hosts[name]):
+            return kind, f"{name} uses a cluster store already"
+    if name := next((n for n, engine in engines.items() if engine.member.there), ""):
+        return SWARM, f"{name} is in a swarm already"
+    if name := next((n for n, e in engines.items() if not e.running and hosts[n].before), ""):
+        # It has the note of a deployment, but no cluster flags.
+        return SWARM, f"{name}, whose engine is down, was deployed in a swarm"
+    if fleet.store.external:
+        return CONSUL, "the inventory names a store"
+    kinds = [fleet.store.kind] if fleet.store.decided else list(TITLES)
+    without, *_ = reasons = [
+        {n: why for n, engine in engines.items() if (why := no_store(engine, kind))} for kind in kinds
+    ]
+    if not without:
+        return kinds[0], "all engines have a cluster store"
+    if {} in reasons:
+        name, why = next(iter(without.items()))
+        return kinds[reasons.index({})], f"{name} has {why}"
+    if all(version(engine.version) >= FIRST_WITH_ATTACHABLE for engine in engines.values()):
+        name, why = next(iter(without.items()))
+        more = f", and {len(without) - 1} more" if len(without) > 1 else ""
+        return SWARM, f"{name} has {why}{more}"
+    return kinds[0], "no backend fits all engines"
+
+
+def no_store(engine: Engine, kind: str) -> str:
+    """Why an engine can't use a store of this kind; "" if it can."""
+    if version(engine.version) >= FIRST_WITHOUT_A_STORE:
+        return f"Docker {engine.version}, without a cluster store"
+    if not engine.speaks(kind):
+        return f"Docker {engine.version}, built without {TITLES[kind]}"
+    return ""
+
+
+def no_swarm(host: HostFacts, engine: Engine) -> str:
+    """Why a host's engine can't be in a swarm with attachable networks; "" if it can."""
+    if version(engine.version) < FIRST_WITH_ATTACHABLE:
+        return f"Docker {engine.version}, without attachable networks"
+    return next((setting.reason for setting in forbidding_swarm(host)), "")
+
+
+@dataclass(frozen=True)
+class Ability:
+    """The backends of one host's engine: ``cannot`` has the reason for each that does not work, ``uses`` is
+    the one in use, "" for none. ``advisories`` has the sources of known faults that harm the overlay."""
+
+    host: str
+    engine: str
+    cannot: Mapping[str, str]
+    uses: str
+    advisories: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class Abilities:
+    """The backends of all hosts. ``chosen`` is the one that ``auto`` stands for, and ``why``; ``fits``: all
+    hosts can use it."""
+
+    hosts: tuple[Ability, ...]
+    chosen: str
+    why: str
+
+    @property
+    def fits(self) -> bool:
+        return not any(self.chosen in host.cannot for host in self.hosts)
+
+
+def abilities(fleet: Fleet, hosts: Mapping[str, HostFacts], known: Sequence[Finding] = ()) -> Abilities:
+    """The backends that each host can use, whatever the inventory wants. ``known``: their advisories."""
+    chosen, why = choose_backend(fleet, hosts)
+    sources = {
+        name: tuple(finding.matters for finding in known if finding.host == name) for name in fleet.names
+    }
+    return Abilities(
+        tuple(replace(_ability(hosts[n]), advisories=sources[n]) for n in fleet.names), chosen, why
+    )
+
+
+def _ability(host: HostFacts) -> Ability:
+    engine = host.engine
+    if not isinstance(engine, Engine):
+        return Ability(host.name, "no Docker", dict.fromkeys((*TITLES, SWARM), engine.why), "")
+    reasons = {kind: no_store(engine, kind) for kind in TITLES} | {SWARM: no_swarm(host, engine)}
+    uses = SWARM if engine.member.there else placement.kind_known_to(host)
+    return Ability(host.name, engine.version, {name: why for name, why in reasons.items() if why}, uses)
+
+
+def _with_managers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
+    """Mark the managers: those of the inventory, else the managers now. Others are added only if the
+    inventory wants more, or if there is no swarm yet."""
+    chosen = [host.name for host in fleet.hosts if host.manager]
+    wanted = fleet.swarm.managers
+    if not chosen:
+        engines = {n: e for n in fleet.names if isinstance(e := hosts[n].engine, Engine)}
+        if not all(engine.running for engine in engines.values()):
+            return fleet  # An engine that is down may be a manager: we see that when it runs.
+        members = {name: engine.member for name, engine in engines.items()}
+        chosen = [n for n, member in members.items() if member.manager]
+        has_swarm = any(member.there for member in members.values())
+        wanted = wanted or (len(chosen) if has_swarm else placement.default_servers(len(fleet.hosts)))
+        chosen = chosen[:wanted] if fleet.swarm.managers else chosen
+    chosen += placement.spread(fleet.hosts, chosen, (wanted or 0) - len(chosen))
+    return replace(fleet, hosts=tuple(replace(h, manager=h.name in chosen) for h in fleet.hosts))

@@ -1,0 +1,70 @@
+"""`fab store-backup`: back up the store."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from overweave import __version__
+from overweave.core.errors import Refused
+from overweave.core.waiting import wait_until
+from overweave.overlay.session import Session
+from overweave.remote.facts.store import consul as store_facts
+from overweave.remote.facts.store import etcd as etcd_facts
+from overweave.remote.facts.store import records as store_records
+
+from .format import Backup, about, of_keys
+
+SAVE_SECONDS = 20.0
+
+
+def save(session: Session) -> Backup:
+    """A backup of the current store. Changes nothing.
+
+    Raises `Refused` if no store runs, and `DeadlineExceeded` if its networks keep changing.
+    """
+    at = session.serving
+    if not session.keys().leader():
+        raise Refused(
+            "no store with a leader answers, so there is nothing to back up",
+            host=at,
+            hint="`fab store-status` shows what is wrong with it",
+        )
+    if session.fleet.store.in_etcd:
+        etcd = session.etcd()
+        return of_keys(
+            etcd_facts.keys(etcd, store_records.ROOT),
+            made=datetime.now(UTC),
+            made_by=__version__,
+            etcd=etcd_facts.gather_server(etcd).version,
+            hosts=session.fleet.names,
+        )
+    store = session.store()
+    backups: list[Backup] = []
+
+    def saved() -> bool:
+        # The description must list exactly the networks that are in the snapshot.
+        before = store_records.parse_records(store.tree(store_records.ROOT))
+        snapshot = store.save()
+        after = store_records.parse_records(store.tree(store_records.ROOT))
+        if before.networks != after.networks:
+            return False
+        description = about(
+            after,
+            snapshot,
+            made=datetime.now(UTC),
+            made_by=__version__,
+            consul=store_facts.agent(store).version,
+            hosts=session.fleet.names,
+        )
+        backups.append(Backup(description, snapshot))
+        return True
+
+    wait_until(
+        saved,
+        what="a backup without a change of the networks meanwhile",
+        seconds=SAVE_SECONDS,
+        clock=session.clock,
+        host=at,
+        hint="try again when nobody creates or removes networks",
+    )
+    return backups[0]

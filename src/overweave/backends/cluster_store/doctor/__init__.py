@@ -1,0 +1,1 @@
+"""The checks that this backend adds to those of doctor."""

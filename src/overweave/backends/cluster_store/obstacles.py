@@ -1,0 +1,181 @@
+"""What prevents a host from leaving a cluster store. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from overweave.core.errors import Refused
+from overweave.core.findings import refusals as as_errors
+from overweave.core.model import PROBE_LABEL, SPEC_LABEL, Fleet
+from overweave.overlay import dead_engine
+from overweave.overlay import plan as overlay_plan
+from overweave.remote.facts.attachments import Attachment
+from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.live import Live
+from overweave.remote.steps import (
+    CreateNetwork,
+    Plan,
+    RemoveNetwork,
+    RestartEngine,
+    some,
+)
+from overweave.remote.stores import consul, etcd
+
+from . import agent as store_agent
+from .placement import servers_known_to
+from .preflight import store
+
+
+def users_on_overlays(live: Live, name: str) -> tuple[Attachment, ...]:
+    """The users' containers on a host's overlays, running or stopped."""
+    networks = live.records.networks if live.records else {}
+    names = {network.name for network in networks.values()}
+    engine = live.facts.hosts[name].engine
+    ours = {
+        c.name
+        for c in (engine.containers if isinstance(engine, Engine) else ())
+        if {PROBE_LABEL, SPEC_LABEL} & c.labels.keys()
+    }
+    return tuple(
+        a
+        for a in live.hosts[name].attachments or ()
+        # A container that was never started does not know its network's id yet.
+        if (a.network in networks or (not a.network and a.network_name in names)) and a.container not in ours
+    )
+
+
+def on_overlays(users: Iterable[Attachment]) -> str:
+    """For messages: which container is on which overlay."""
+    return some(f"{a.container} ({a.network_name}{'' if a.running else ', stopped'})" for a in users)
+
+
+def carries_server(live: Live, name: str) -> bool:
+    host = live.facts.hosts[name]
+    ours = bool(host.store_config) or store_agent.find_our_part(host) is not None
+    config = host.store_config
+    serves = not config or consul.is_server(config) or etcd.is_config(config)
+    return name in live.fleet.servers and ours and serves
+
+
+def obstacles(live: Live, name: str, address: str, *, disconnect: bool) -> list[Refused]:
+    """What prevents the removal of a host that answers. ``live`` includes it; ``address`` is the one that the
+    other hosts know it by."""
+    if strangers := as_errors(f for f in store.elsewhere(live.facts) if f.host == name):
+        return strangers
+    if live.records is None:
+        return [no_store(name)]
+    if others := unnamed_engines(live, name, address):
+        return others
+    if carries_server(live, name):
+        return [server_on_host(live.fleet, name)]
+    engine = live.facts.hosts[name].engine
+    if not isinstance(engine, Engine):
+        return []
+    if not engine.running:
+        return [engine_down(live.facts, name)]
+    users = users_on_overlays(live, name)
+    if users and not disconnect:
+        return [
+            Refused(
+                f"containers on this host use the overlay: {on_overlays(users)}",
+                host=name,
+                hint="move or remove them, or add --disconnect: they keep running without the overlay",
+            )
+        ]
+    return []
+
+
+def engine_down(facts: FleetFacts, name: str) -> Refused:
+    engine = facts.hosts[name].engine
+    reason = engine.reason if isinstance(engine, Engine) else engine.why
+    start = dead_engine.remedy(facts, name, then="run this again") or "start it: `systemctl start docker`"
+    return Refused(
+        f"the engine is down, so it can't leave the overlay: {reason}",
+        host=name,
+        hint=f"{start}; if the host is gone for good, power it off and add --dead",
+    )
+
+
+def unnamed_engines(live: Live, name: str, address: str) -> list[Refused]:
+    """Refuses if engines of unnamed hosts are registered in the store. ``address`` is the leaving host's."""
+    own = {*live.vteps.values(), *live.chosen.values(), address}
+    nodes = live.records.nodes if live.records else frozenset[str]()
+    others = sorted(node for node in nodes if node.rpartition(":")[0] not in {*own, ""})
+    if not others:
+        return []
+    return [
+        Refused(
+            f"other engines use this store: {some(others)}",
+            host=name,
+            hint="name all hosts of the overlay, so that traces of this host are removed from each of them",
+        )
+    ]
+
+
+def moved_server(live: Live, name: str, address: str) -> list[Refused]:
+    """Refuses if the dead machine had a server of the store and the new machine has another address: the
+    other servers know it by its address. ``live`` describes the other hosts."""
+    if not any(address in consul.servers_of(host.store_config) for host in live.facts.hosts.values()):
+        return []
+    others = ",".join(live.facts.hosts)
+    return [
+        Refused(
+            f"the old machine at {address} had a server of the store, and the new one has another address",
+            host=name,
+            hint=f"run `fab remove-host {address} --dead -H {others}`, which moves the server, "
+            f"then `fab add-host {name}`",
+        )
+    ]
+
+
+def no_store(name: str) -> Refused:
+    return Refused(
+        "the store has no leader, so this host can't be removed from it",
+        host=name,
+        hint="`fab store-status` shows what is wrong with it",
+    )
+
+
+def server_on_host(fleet: Fleet, name: str) -> Refused:
+    count = len(fleet.servers)
+    if count == 1:
+        grow = "set `store: {servers: 3}` and run `fab deploy-overlay` for more servers, or "
+        return Refused(
+            "the host has the store's only server: without it the overlay is lost on all hosts",
+            host=name,
+            hint=grow * (not fleet.store.in_etcd) + "run `fab destroy-overlay` to remove the overlay",
+        )
+    return Refused(
+        f"the host has one of the store's {count} servers: {count - 1} would be left",
+        host=name,
+        hint=f"run `fab store-replace-server {name}` first, which moves the server to another host"
+        if fleet.store.in_etcd
+        else f"run `fab store-remove-server {name}` or `fab store-replace-server {name}` first",
+    )
+
+
+def dead_etcd_server(live: Live, name: str, address: str) -> list[Refused]:
+    """Refuses if the dead machine had a server of etcd: engines and servers know it by its address. ``live``
+    describes the other hosts."""
+    servers = {server for host in live.facts.hosts.values() for server in servers_known_to(host)}
+    if not live.fleet.store.in_etcd or address not in servers:
+        return []
+    return [
+        Refused(
+            f"the machine at {address} had one of {len(servers)} servers of etcd, and the other hosts still "
+            "use its address",
+            host=name,
+            hint=f"first run `fab store-replace-server {address} --dead -H {','.join(live.facts.hosts)}`, "
+            "which moves the server to another host",
+        )
+    ]
+
+
+def changes_to_others(plan: Plan) -> list[Refused]:
+    """Refuses each step that would do more to another host than change its store settings."""
+    return [
+        Refused(f"this would change another host: {s} ({s.why})", host=s.host, hint=overlay_plan.HINT)
+        for s in plan.steps
+        if isinstance(s, RestartEngine | CreateNetwork | RemoveNetwork)
+    ]

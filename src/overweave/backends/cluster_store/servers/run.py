@@ -1,0 +1,271 @@
+"""Change the store's servers: look at them, plan the change, and carry it out."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from overweave.backends.cluster_store import agent as store_agent
+from overweave.backends.cluster_store import store_facts as store_look
+from overweave.backends.cluster_store.backup import save as backup_save
+from overweave.backends.cluster_store.backup.format import Backup
+from overweave.backends.cluster_store.placement import default_servers, servers_known_to
+from overweave.backends.cluster_store.store_status import StoreState
+from overweave.core.errors import OverweaveError, Refused, StoreError, UsageError, refuse
+from overweave.core.findings import Finding, refusals
+from overweave.core.model import Fleet
+from overweave.core.parallel import each
+from overweave.overlay import changes, images
+from overweave.overlay.gather import gather_for_store
+from overweave.overlay.session import Session, refuse_without_consul
+from overweave.remote.apply.run import apply
+from overweave.remote.apply.world import Done
+from overweave.remote.clients.image_archive import verify
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.store import consul as store_facts
+from overweave.remote.steps import Plan, ProvideImage
+
+from . import consul as change
+from . import etcd as members
+from . import lost_quorum, upgrade
+from .consul import Change
+from .health import Server, Standing, summarize_servers
+
+
+@dataclass(frozen=True)
+class AddServers:
+    """Each of these hosts gets a server; if none is named, the best host gets one."""
+
+    hosts: tuple[str, ...] = ()
+
+    @classmethod
+    def listed(cls, hosts: str) -> AddServers:
+        """From names with commas between them."""
+        return cls(tuple(dict.fromkeys(name.strip() for name in hosts.split(",") if name.strip())))
+
+
+@dataclass(frozen=True)
+class RemoveServer:
+    """``host`` is one of the fleet's. For a dead host give ``dead`` instead: its names and addresses."""
+
+    host: str = ""
+    dead: Collection[str] = ()
+
+
+@dataclass(frozen=True)
+class ReplaceServer(RemoveServer):
+    """The host ``by`` gets a server instead; if none is named, the best host gets it."""
+
+    by: str = ""
+
+
+Request = AddServers | RemoveServer | ReplaceServer
+
+
+@dataclass(frozen=True)
+class Planned:
+    """``needs`` says what to write into the inventory afterwards, "" for nothing. ``servers`` describes the
+    servers before the change, and ``after`` names the hosts that have one after it."""
+
+    findings: list[Finding]
+    plan: Plan
+    needs: str
+    servers: Standing
+    after: tuple[str, ...]
+
+
+def look_at(session: Session, at: str = "") -> tuple[FleetFacts, Standing]:
+    """The state of all servers, as the server on host ``at`` sees it; "" asks any server that has a leader.
+
+    Changes nothing on the hosts, and sets ``session.running_on`` to the host that answered.
+    """
+    facts = gather_for_store(session)
+    if session.fleet.store.in_etcd:
+        return facts, _gather_etcd(session, facts)
+    running = [name for name in session.fleet.names if _runs_store(facts, name)]
+    agents = each(running, lambda name: store_facts.agent(session.store(name)), cancel=session.cancel).values
+    # Servers first: without a leader, a client agent takes long to answer.
+    candidates = [at] if at else sorted(agents, key=lambda name: not agents[name].server)
+    answering = [name for name in candidates if name in agents]
+    for name in answering:
+        with contextlib.suppress(StoreError):
+            if leader := session.store(name).leader():
+                store = session.store(name)
+                standing = summarize_servers(
+                    facts, leader, store_facts.peers(store), store_facts.members(store), agents
+                )
+                session.running_on = standing.leading or name
+                return facts, standing
+    for name in answering:
+        with contextlib.suppress(StoreError):
+            store = session.store(name)
+            peers = store_facts.peers_as_known(store)
+            return facts, summarize_servers(facts, "", peers, store_facts.members(store), agents)
+    return facts, Standing(agents=agents)
+
+
+def _gather_etcd(session: Session, facts: FleetFacts) -> Standing:
+    for name in [name for name in session.fleet.names if _runs_store(facts, name)]:
+        session.running_on = name
+        with contextlib.suppress(StoreError):
+            standing = members.summarize_servers(
+                facts, session.etcd(name).leader(), store_look.servers_of_etcd(session, facts)
+            )
+            if standing.leader:
+                return standing
+    return Standing()
+
+
+def _runs_store(facts: FleetFacts, name: str) -> bool:
+    part = store_agent.find_part(facts.hosts[name])
+    return part is not None and part.running
+
+
+def plan_change(session: Session, wanted: Fleet, request: Request) -> Planned:
+    """``wanted`` is the fleet as the inventory describes it.
+
+    Raises `Refused`, or `FleetError` with several of them, for everything that prevents the change.
+    """
+    removed = "" if isinstance(request, AddServers) else request.host
+    for name in (*_chosen_hosts(request), *filter(None, [removed])):
+        check_host(session.fleet, name)
+    facts, standing = look_at(session)
+    dead = None
+    if isinstance(request, RemoveServer) and request.dead and standing.servers:
+        dead = dead_server(facts, standing, request.dead)
+    wants = Change(
+        add=hosts_to_add(facts, standing, wanted, request, dead),
+        remove=(removed,) if removed else (),
+        gone=dead,
+    )
+    findings = change.findings(facts, standing, wants)
+    in_etcd = session.fleet.store.in_etcd
+    if in_etcd and not refusals(findings):
+        findings += members.findings(session.fleet, standing, wants)
+    refuse(refusals(findings))
+    after = change.servers_after(session.fleet, standing, wants)
+    plan = (members.plan if in_etcd else change.plan)(facts, standing, wants)
+    if in_etcd:
+        session.running_on = members.host_to_ask(standing, wants) or session.running_on
+    return Planned(findings, plan, change.inventory_needs(wanted, after), standing, after)
+
+
+def _chosen_hosts(request: Request) -> tuple[str, ...]:
+    """The hosts that the user chose to get a server."""
+    if isinstance(request, AddServers):
+        return request.hosts
+    return (request.by,) if isinstance(request, ReplaceServer) and request.by else ()
+
+
+def hosts_to_add(
+    facts: FleetFacts, standing: Standing, wanted: Fleet, request: Request, dead: Server | None
+) -> tuple[str, ...]:
+    if named := _chosen_hosts(request):
+        return named
+    removed = ""
+    if isinstance(request, RemoveServer):
+        removed = request.host
+        enough = change.servers_left(standing, removed, dead) >= wanted_servers(wanted)
+        # An interrupted replacement may have added the new server already.
+        if enough or not isinstance(request, ReplaceServer):
+            return ()
+    best = change.best_host(facts, standing, removed)
+    if not best and standing.leader:
+        raise Refused(
+            "no other host can run a server of the store",
+            hint="add a host to the inventory and run `fab deploy-overlay`, or run `fab store-remove-server`",
+        )
+    return (best,) if best else ()
+
+
+def make_upgrade(session: Session, wanted: Fleet, image: str) -> Planned:
+    """Raises like `plan_change`, and `UsageError` if the image's archive holds another image."""
+    facts, standing = look_at(session)
+    refuse_without_consul(session.fleet)
+    findings = upgrade.findings(facts, standing, image)
+    refuse(refusals(findings))
+    fleet = replace(session.fleet, store=replace(session.fleet.store, image=image))
+    refuse(images.missing_archives(fleet))
+    plan = upgrade.plan(facts, standing, image)
+    for step in plan.steps:
+        if isinstance(step, ProvideImage) and step.archive:
+            verify(image, step.archive)
+            break
+    after = tuple(name for name in session.fleet.names if standing.of(name))
+    return Planned(findings, plan, upgrade.inventory_needs(wanted, image), standing, after)
+
+
+def wanted_servers(fleet: Fleet) -> int:
+    """How many servers the inventory asks for; at least 2 if there are two hosts."""
+    marks = sum(host.store for host in fleet.hosts)
+    wanted = max(fleet.store.servers or marks or default_servers(len(fleet.hosts)), change.FEWEST)
+    return min(wanted, len(fleet.hosts))
+
+
+def make_recovery(session: Session, wanted: Fleet, host: str) -> Planned:
+    """Raises like `plan_change`."""
+    check_host(session.fleet, host)
+    facts, standing = look_at(session, host)
+    refuse_without_consul(session.fleet)
+    findings = lost_quorum.findings(facts, standing, host)
+    refuse(refusals(findings))
+    plan = lost_quorum.plan(facts, standing, host)
+    session.running_on = host
+    after = tuple(name for name in session.fleet.names if standing.of(name))
+    return Planned(findings, plan, change.inventory_needs(wanted, after), standing, after)
+
+
+def carry_out(
+    session: Session, planned: Planned, keep: Callable[[Backup], Path] | None = None
+) -> tuple[Done, StoreState]:
+    """``keep`` saves a backup of the store before anything changes, and returns its path."""
+    kept = None
+    if keep is not None:
+        session.progress("", "backing up the store")
+        kept = keep(backup_save.save(session))
+        session.progress("", f"the backup is in {kept}")
+    try:
+        done = apply(planned.plan, changes.world(session))
+    except OverweaveError as e:
+        if kept is not None:
+            e.also.append(f"to get back the store as it was: `fab store-restore {kept}`")
+        raise
+    return done, store_look.status(session)
+
+
+def check_host(fleet: Fleet, host: str) -> None:
+    """Raises `UsageError` unless the host is one of the fleet's."""
+    if host not in fleet.names:
+        raise UsageError(
+            f"{host} is not one of the hosts given", hint=f"the hosts given are {', '.join(fleet.names)}"
+        )
+
+
+def dead_server(facts: FleetFacts, standing: Standing, names: Collection[str]) -> Server | None:
+    """The server of a dead host, found by any of its names and addresses.
+
+    None if raft no longer counts it, and only lists on the hosts still name it: autopilot removes a failed
+    server by itself. Raises `Refused` if the server is alive, or unknown.
+    """
+    for server in standing.servers:
+        if server.host or not {server.name, server.ip} & {*names}:
+            continue
+        if server.alive:
+            raise Refused(
+                f"server {server.label} is alive: the other servers hear from it",
+                hint="leave out --dead to let it leave properly, or stop it first",
+            )
+        return server
+    listed = {a for host in facts.hosts.values() for a in servers_known_to(host)}
+    listed -= {str(a.ip) for host in facts.hosts.values() for i in host.interfaces.all for a in i.addresses}
+    dead = {member.address for member in standing.members if member.name in names and not member.alive}
+    if listed & {*names, *dead}:
+        return None
+    others = [server.label for server in standing.servers if not server.host]
+    raise Refused(
+        f"the store knows no dead server called {' or '.join(sorted(names))}",
+        hint=f"servers on other hosts: {', '.join([*others, *sorted(listed)]) or 'none'}; name one by its "
+        "address",
+    )

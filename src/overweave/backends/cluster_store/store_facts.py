@@ -1,0 +1,123 @@
+"""`fab store-status`: look at the servers, agents, engines and keys of the store."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import replace
+
+from overweave.core.errors import StoreError
+from overweave.core.parallel import each
+from overweave.overlay.addresses import ENGINE_PORT
+from overweave.overlay.gather import gather_for_store
+from overweave.overlay.session import Session
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.store import consul as store_facts
+from overweave.remote.facts.store import etcd as etcd_facts
+from overweave.remote.facts.store import records as store_records
+from overweave.remote.facts.store.consul import Agent, Member
+
+from .host import uses_store
+from .store_status import ConsulAnswers, EtcdAnswers, StoreState, summarize, summarize_etcd
+
+
+def status(session: Session) -> StoreState:
+    """The state of the store, as far as it answers. Changes nothing."""
+    facts = gather_for_store(session)
+    kind: type[ConsulAnswers] | type[EtcdAnswers] = (
+        EtcdAnswers if session.fleet.store.in_etcd else ConsulAnswers
+    )
+    issuer = facts.issuer
+    answers = kind(
+        store_at=session.serving if facts.store else "",
+        leader=facts.store.leader if facts.store else "",
+        certificates={host: file.expires for host, file in issuer.files.items()} if issuer else {},
+        authority=issuer.authority.certificate.not_valid_after_utc if issuer and issuer.files else None,
+        now=issuer.now if issuer else None,
+        engines={
+            name: f"{address}:{ENGINE_PORT}"
+            for name, host_facts in facts.hosts.items()
+            if uses_store(host_facts) and (address := host_facts.advertised)
+        },
+    )
+    if isinstance(answers, EtcdAnswers):
+        return _etcd_state(session, facts, answers) if facts.store else summarize_etcd(EtcdAnswers(""))
+    return _consul_state(session, facts, answers) if facts.store else summarize(ConsulAnswers(""))
+
+
+def _consul_state(session: Session, facts: FleetFacts, answers: ConsulAnswers) -> StoreState:
+    store = session.store()
+    try:
+        members = store_facts.members(store)
+    except StoreError as e:
+        return summarize(
+            ConsulAnswers(answers.store_at, answers.leader, silent={answers.store_at: e.message})
+        )
+    agents, silent = _ask_agents(session, facts, members)
+    answers = replace(
+        answers, members=members, agents={agent.id: agent for agent in agents.values()}, silent=silent
+    )
+    if not answers.leader:
+        return summarize(answers)
+    # If the leader is lost between two questions, only these answers are missing.
+    with contextlib.suppress(StoreError):
+        answers = replace(
+            answers,
+            peers=store_facts.peers(store),
+            leases=store_facts.leases(store),
+            records=store_records.parse_records(store.tree(store_records.ROOT)),
+        )
+        return summarize(answers)
+    return summarize(replace(answers, leader=store.leader()))
+
+
+def _etcd_state(session: Session, facts: FleetFacts, answers: EtcdAnswers) -> StoreState:
+    store = session.etcd()
+    try:
+        servers = servers_of_etcd(session, facts)
+    except StoreError as e:
+        return summarize_etcd(replace(answers, silent=e.message))
+    answers = replace(answers, servers=servers)
+    if not answers.leader:
+        return summarize_etcd(answers)
+    with contextlib.suppress(StoreError):
+        return summarize_etcd(replace(answers, keys=etcd_facts.keys(store, store_records.ROOT)))
+    return summarize_etcd(replace(answers, leader=store.leader()))
+
+
+def servers_of_etcd(
+    session: Session, facts: FleetFacts
+) -> tuple[tuple[etcd_facts.Member, etcd_facts.ServerState | str], ...]:
+    """All servers of a store in etcd, each with its state or the reason why it does not answer. Raises
+    `StoreError` if no server lists them."""
+    members = etcd_facts.members(session.etcd())
+
+    def ask(id_: str) -> etcd_facts.ServerState:
+        address = next(member.client for member in members if member.id == id_)
+        if not address:
+            raise StoreError("it has never started")
+        server_host = next((n for n, host in facts.hosts.items() if host.interfaces.holding(address)), "")
+        return etcd_facts.gather_server(
+            session.etcd(server_host) if server_host else session.etcd(server=address)
+        )
+
+    outcome = each([member.id for member in members], ask, cancel=session.cancel)
+    answers: dict[str, etcd_facts.ServerState | str] = {
+        **outcome.values,
+        **{id_: e.message for id_, e in outcome.errors.items()},
+    }
+    return tuple((member, answers[member.id]) for member in members)
+
+
+def _ask_agents(
+    session: Session, facts: FleetFacts, members: tuple[Member, ...]
+) -> tuple[dict[str, Agent], dict[str, str]]:
+    """The agents on the fleet's hosts that answer, and why the others don't."""
+    hosts = {
+        name: member
+        for member in members
+        if member.alive
+        for name, host in facts.hosts.items()
+        if host.interfaces.holding(member.address)
+    }
+    outcome = each(hosts, lambda name: store_facts.agent(session.store(name)), cancel=session.cancel)
+    return outcome.values, {name: e.message for name, e in outcome.errors.items()}

@@ -1,0 +1,270 @@
+"""Take a host out of a swarm, phase by phase, whether it answers or is gone for good. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cached_property
+
+from overweave.backends.cluster_store.leave import WHY
+from overweave.backends.cluster_store.obstacles import engine_down, on_overlays, users_on_overlays
+from overweave.core.errors import Refused
+from overweave.core.model import ANCHOR_LABEL, PROBE_LABEL
+from overweave.overlay import address_unit, boot_unit
+from overweave.overlay.images import forget_deployment
+from overweave.overlay.network import remove_gateway_bridge
+from overweave.overlay.occupied import TASK
+from overweave.overlay.phases import make_plan_of
+from overweave.overlay.proof.noted import NOTES
+from overweave.remote.facts.attachments import Attachment
+from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.live import Live
+from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts
+from overweave.remote.steps import (
+    ChangeRole,
+    LeaveNetwork,
+    LeaveSwarm,
+    Plan,
+    RemoveContainer,
+    RemoveFile,
+    RemoveNode,
+    Stage,
+    some,
+)
+
+from . import nodes as swarm_nodes
+from . import teardown as swarm_teardown
+from .succession import Succession, succession
+
+NO_LEADER = "the swarm has no leader, so no host can be removed from it"
+
+
+def leave(live: Live, name: str, *, disconnect: bool) -> Plan:
+    """Takes out a host that answers; empty if nothing is left to do. If the host was in the swarm before
+    Overweave, it stays there. Raises `Refused`."""
+    phases = (
+        promote_successor,
+        disconnect_containers,
+        remove_anchor_and_probes,
+        demote_manager,
+        leave_swarm,
+        remove_node,
+        remove_bridge,
+        remove_images_and_notes,
+    )
+    host = live.facts.hosts[name]
+    if not isinstance(host.engine, Engine) or not host.engine.running:
+        raise engine_down(live.facts, name)
+    leaving = LeavingNode(live, name, host, host.engine)
+    _refuse_to_leave(leaving, disconnect=disconnect)
+    return make_plan_of(phases, leaving)
+
+
+def remove_dead(live: Live, name: str, address: str) -> tuple[Plan, str]:
+    """Takes a dead host off the list of nodes; also returns its address. ``live`` describes the other hosts.
+    The plan is empty if nobody knows the host. Raises `Refused`."""
+    swarm_facts = live.facts.swarm
+    if swarm_facts is None or not swarm_facts.leader:
+        raise Refused(NO_LEADER, host=name, hint="`fab doctor` shows what is wrong with the managers")
+    node = _find_node(swarm_facts, name, address)
+    if node is None:
+        return Plan(), address
+    gone = [n for n in swarm_facts.nodes.values() if n.name == node.name and n.state != READY]
+    if not address and name != node.address and len(gone) > 1:
+        raise Refused(
+            f"several nodes called {name} don't answer: at {some(n.address for n in gone)}",
+            host=name,
+            hint="give the address that the host had: --address ADDRESS",
+        )
+    if node.state == READY:
+        raise Refused(
+            f"the host is not dead: its node at {node.address} answers the swarm's managers",
+            host=name,
+            hint=f"run `fab remove-host {name}` without --dead, or power the host off first",
+        )
+    manager = live.facts.manager(live.fleet.names, besides=name)
+    if not manager:
+        raise Refused(NO_LEADER, host=name, hint="also name a host that is a manager")
+    # A new machine of the same name takes the old one's place itself.
+    successor = Succession() if name in live.fleet.names else succession(live.facts, node, name)
+    # The dead one's vote goes first: with it, a promotion that fails could cost the majority.
+    phases = (demote_manager, promote_successor, remove_node)
+    return make_plan_of(phases, DeadNode(name, node, manager, successor)), node.address
+
+
+@dataclass(frozen=True)
+class DeadNode:
+    """A host that is gone for good. ``manager``: the host that removes its node."""
+
+    name: str
+    node: Node
+    manager: str
+    succession: Succession
+    why: str = "the host is gone for good"
+
+
+@dataclass(frozen=True)
+class LeavingNode:
+    """A host that leaves, and answers."""
+
+    live: Live
+    name: str
+    host: HostFacts
+    engine: Engine
+    why: str = WHY
+
+    @cached_property
+    def manager(self) -> str:
+        """Another host that is a manager, or will be one in time; "" for none."""
+        return self.live.facts.manager(self.live.fleet.names, besides=self.name) or self.succession.host
+
+    @cached_property
+    def succession(self) -> Succession:
+        return succession(self.live.facts, self.node, self.name)
+
+    @property
+    def stays(self) -> bool:
+        """Whether it was in the swarm before Overweave."""
+        before = self.host.before
+        return self.engine.member.there and before is not None and before.swarm
+
+    @property
+    def leaves(self) -> bool:
+        return self.engine.member.there and not self.stays
+
+    @cached_property
+    def node(self) -> Node | None:
+        """The node that goes: the host's, or the one that it had before it left."""
+        return None if self.stays else _node_of(self.live, self.name)
+
+    @property
+    def tasks(self) -> list[str]:
+        """Running containers of services."""
+        return [c.name for c in self.engine.containers if TASK in c.labels and c.running]
+
+    @cached_property
+    def users(self) -> list[Attachment]:
+        """The users' containers on overlays, without those of services."""
+        of_services = {c.name for c in self.engine.containers if TASK in c.labels}
+        attachments = users_on_overlays(self.live, self.name) if self.engine.member.there else ()
+        return [a for a in attachments if a.container not in of_services]
+
+
+def _refuse_to_leave(leaving: LeavingNode, *, disconnect: bool) -> None:
+    live, name, tasks = leaving.live, leaving.name, leaving.tasks
+    if tasks and leaving.leaves:
+        node = live.facts.node(name)
+        hostname = leaving.host.identity.hostname
+        called = live.facts.swarm.called(node) if live.facts.swarm and node else hostname
+        raise Refused(
+            f"services have tasks on this host: {some(tasks)}",
+            host=name,
+            hint=f"to move them, run `docker node update --availability drain {called}` on a manager",
+        )
+    if leaving.users and not disconnect:
+        raise Refused(
+            f"containers on this host use the overlay: {on_overlays(leaving.users)}",
+            host=name,
+            hint="move or remove them, or add --disconnect: they keep running without the overlay",
+        )
+    if leaving.leaves and not leaving.manager:
+        raise Refused(
+            "none of the other hosts given is a manager of the swarm: without this one the overlay is lost",
+            host=name,
+            hint="set `swarm: managers: 3` for more managers, or run `fab destroy-overlay` to remove the "
+            "overlay from all hosts",
+        )
+
+
+def disconnect_containers(leaving: LeavingNode) -> Stage:
+    """Disconnect the users' containers from the overlays."""
+    steps = (LeaveNetwork(leaving.name, WHY, a.container, a.network, a.network_name) for a in leaving.users)
+    return Stage("containers off the overlay", tuple(steps))
+
+
+def remove_anchor_and_probes(leaving: LeavingNode) -> Stage:
+    """Remove the units for its boots, the anchor, and probes that a proof has left."""
+    ours = (c for c in leaving.engine.containers if {ANCHOR_LABEL, PROBE_LABEL} & c.labels.keys())
+    return Stage(
+        "anchor, probes and boot unit",
+        (
+            *boot_unit.remove(leaving.name, leaving.host.boot),
+            *address_unit.remove(leaving.name, leaving.host.address_unit),
+            *(RemoveContainer(leaving.name, WHY, c.name) for c in ours),
+        ),
+    )
+
+
+def promote_successor(host: LeavingNode | DeadNode) -> Stage:
+    """Make a worker a manager in place of the one that goes."""
+    successor = host.succession
+    if not successor.host:
+        return Stage("more managers", ())
+    # The only manager promotes its successor itself.
+    via = host.name if host.manager == successor.host else host.manager
+    why = f"it takes the place of {host.name}"
+    return Stage("more managers", (ChangeRole(via, why, successor.node, successor.host, True),))
+
+
+def demote_manager(host: LeavingNode | DeadNode) -> Stage:
+    """Make a manager a worker before it goes: otherwise its vote would still count."""
+    node, manager = host.node, host.manager
+    if not (node and node.manager and manager):
+        return Stage("fewer managers", ())
+    why = "; ".join(filter(None, (WHY, host.succession.cost)))
+    return Stage("fewer managers", (ChangeRole(manager, why, node.id, host.name, False),))
+
+
+def leave_swarm(leaving: LeavingNode) -> Stage:
+    """Let the host leave the swarm."""
+    return Stage("the swarm", (LeaveSwarm(leaving.name, WHY),) if leaving.leaves else ())
+
+
+def remove_node(host: LeavingNode | DeadNode) -> Stage:
+    """Take the host's node off the swarm's list."""
+    node, manager = host.node, host.manager
+    return Stage("its node", (RemoveNode(manager, host.why, node.id, host.name),) if node and manager else ())
+
+
+def remove_bridge(leaving: LeavingNode) -> Stage:
+    """Remove the bridge that the engine made for containers of the swarm's networks."""
+    steps = () if leaving.stays else remove_gateway_bridge(leaving.host, swarm_teardown.MADE)
+    return Stage("what the engine made", tuple(steps))
+
+
+def remove_images_and_notes(leaving: LeavingNode) -> Stage:
+    """Remove the images that were brought along, the notes of proofs, and the note of how the host was."""
+    fleet = leaving.live.fleet
+    anchored = (name for c in leaving.engine.containers if ANCHOR_LABEL in c.labels for name in c.networks)
+    proofs = (
+        RemoveFile(leaving.name, WHY, f"{NOTES}/{network}", with_folder=True)
+        for network in dict.fromkeys((fleet.network.name, *anchored))
+        if "/" not in network
+    )
+    # The host's record goes last, and takes the empty folder along.
+    rest = forget_deployment(fleet, leaving.host)
+    return Stage("what was brought along", (*proofs, *rest) if rest else ())
+
+
+def answers(swarm_facts: SwarmFacts | None, name: str, address: str) -> bool:
+    """Whether the managers still see a host that is said to be dead."""
+    node = _find_node(swarm_facts, name, address) if swarm_facts else None
+    return node is not None and node.state == READY
+
+
+def _node_of(live: Live, name: str) -> Node | None:
+    """The host's node, or the one that it had before it left."""
+    hostname = live.facts.hosts[name].identity.hostname
+    left = (
+        node for node in swarm_nodes.lost_nodes(live.facts) if node.name == hostname and node.state == "down"
+    )
+    return live.facts.node(name) or (None if live.facts.node_id(name) else next(left, None))
+
+
+def _find_node(swarm_facts: SwarmFacts, name: str, address: str) -> Node | None:
+    """Finds a node by its address, or by its name if the address is unknown. Prefers one that does not
+    answer."""
+    nodes = swarm_facts.nodes.values()
+    matching = [n for n in nodes if (n.address == address if address else name in (n.name, n.address))]
+    # A rebuilt machine has the address and the name of the dead one.
+    return min(matching, key=lambda n: n.state == READY, default=None)

@@ -1,0 +1,87 @@
+"""Which nodes of a swarm are hosts of the fleet, which ones were, and which ones never were. Pure."""
+
+from __future__ import annotations
+
+from overweave.core.printable import one_line
+from overweave.remote.facts.engine import NOBODYS, Engine
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.swarm.nodes import ACTIVE, Member, Node
+
+
+def member_of(host: HostFacts) -> Member:
+    return host.engine.member if isinstance(host.engine, Engine) else Member()
+
+
+def hosts_by_node(facts: FleetFacts) -> dict[str, str]:
+    """The hosts' names by the ids of their nodes. A locked engine does not know its own id."""
+    hosts = {node: name for name in facts.hosts if (node := facts.node_id(name))}
+    for name, host in facts.hosts.items():
+        if member_of(host).there and not member_of(host).node:
+            hosts |= {node.id: name for node in _nodes(facts) if node.id not in hosts and _is_at(node, host)}
+    return hosts
+
+
+def former_nodes(facts: FleetFacts) -> dict[str, list[Node]]:
+    """The nodes that hosts were before they left the swarm or were reinstalled, the latest first. The
+    managers call a node ready for some seconds after it has left, but its address shows which host it was."""
+    now = hosts_by_node(facts)
+    by_hostname: dict[str, list[HostFacts]] = {}
+    for host in facts.hosts.values():
+        by_hostname.setdefault(host.identity.hostname, []).append(host)
+    nodes_now = set(now.values())
+
+    def host_of(node: Node) -> str:
+        namesakes = by_hostname.get(node.name, [])
+        if at := next((host.name for host in namesakes if _is_at(node, host)), ""):
+            return at
+        # Several machines may share one name, and a new machine may have another address.
+        if node.state != "down" or len(namesakes) != 1:
+            return ""
+        (host,) = namesakes
+        return host.name if host.name not in nodes_now or _has_containers_of(facts, node, host) else ""
+
+    former: dict[str, list[Node]] = {}
+    for node in sorted(_nodes(facts), key=lambda node: -node.version):
+        if node.id not in now and (name := host_of(node)):
+            former.setdefault(name, []).append(node)
+    return former
+
+
+def lost_nodes(facts: FleetFacts) -> list[Node]:
+    """The `former_nodes` of all hosts."""
+    return [node for nodes in former_nodes(facts).values() for node in nodes]
+
+
+def _has_containers_of(facts: FleetFacts, node: Node, host: HostFacts) -> bool:
+    contents = facts.swarm.contents if facts.swarm else None
+    here = {c.id for c in host.engine.containers} if isinstance(host.engine, Engine) else set()
+    return contents is not None and any(j.node == node.id and j.container in here for j in contents.joined)
+
+
+def foreign_nodes(facts: FleetFacts) -> list[Node]:
+    """Nodes that are not hosts of the fleet, and never were."""
+    known = {*hosts_by_node(facts), *(node.id for node in lost_nodes(facts))}
+    return [node for node in _nodes(facts) if node.id not in known]
+
+
+def _nodes(facts: FleetFacts) -> tuple[Node, ...]:
+    return tuple(facts.swarm.nodes.values()) if facts.swarm else ()
+
+
+def _is_at(node: Node, host: HostFacts) -> bool:
+    return node.name == host.identity.hostname and host.interfaces.holding(node.address) is not None
+
+
+def drained(facts: FleetFacts) -> dict[str, str]:
+    """Drained and paused nodes that have no part in the overlay, each with its availability. Many swarms keep
+    their managers so. Empty if that would leave no pair of hosts."""
+    network = facts.fleet.network.name
+    closed = {}
+    for name in facts.fleet.names:
+        node, engine = facts.node(name), facts.hosts[name].engine
+        if node and node.availability != ACTIVE and isinstance(engine, Engine) and engine.running:
+            on_it = (c for c in engine.containers if network in c.networks)
+            if not any(c.running or not NOBODYS & c.labels.keys() for c in on_it):
+                closed[name] = one_line(node.availability, 40)
+    return closed if len(facts.fleet.names) - len(closed) > 1 else {}

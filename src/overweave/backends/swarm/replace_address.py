@@ -1,0 +1,57 @@
+"""`fab replace-address`: a host of a swarm gets another address."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from overweave.core.errors import OverweaveError, Refused, refuse
+from overweave.core.findings import refusals
+from overweave.overlay import changes
+from overweave.overlay.gather import gather_facts
+from overweave.overlay.gather_details import gather_details
+from overweave.overlay.preflight import firewall, paths, tunnel
+from overweave.overlay.proof.matrix import Matrix
+from overweave.overlay.session import Session
+from overweave.remote.apply.run import apply
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.swarm.rejoin import gather_seats, read_note
+from overweave.remote.steps import Plan
+
+from . import rejoin
+from .managers import manager_of, running_engine
+
+COST = (
+    "its containers run on, and are off the swarm's networks for some seconds; tasks of services start anew"
+)
+
+
+def make_plan(session: Session, facts: FleetFacts, name: str) -> Plan:
+    """What it takes; empty if the swarm knows the host by the address that it would get. Raises `Refused`."""
+    if not facts.fleet.in_swarm:
+        raise Refused(
+            "these hosts are not in a swarm",
+            hint="with a cluster store, `fab deploy-overlay` gives an engine its new address",
+        )
+    manager_of(facts)
+    host, engine = facts.hosts[name], running_engine(facts, name)
+    if engine is None:
+        raise Refused("its engine is down", host=name, hint="`systemctl start docker` there")
+    if host.rejoining:
+        note = read_note(session.hosts[name])
+    elif host.advertised == rejoin.new_address(facts, name):
+        return Plan()
+    else:
+        note = rejoin.make_note(facts, name, gather_seats(session.hosts[name], engine))
+    # A host that has left must be able to come back.
+    then = gather_details(session, rejoin.as_left(facts, name))
+    refuse(refusals([f for check in (firewall.rules, paths.paths, tunnel.ways) for f in check(then)]))
+    return rejoin.rejoin(replace(facts, survey=then.survey), name, note)
+
+
+def carry_out(session: Session, plan: Plan) -> Matrix:
+    try:
+        apply(plan, changes.world(session))
+    except OverweaveError as e:
+        e.also.append("the same command goes on from here")
+        raise
+    return changes.proven(session, gather_facts(session))

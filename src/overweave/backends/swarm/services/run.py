@@ -1,0 +1,94 @@
+"""`fab prove-services`: start services on all nodes of a swarm, call them from every host, and remove
+them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from overweave.backends.swarm import ingress
+from overweave.core.errors import Refused
+from overweave.overlay.proof import place
+from overweave.overlay.proof.matrix import Verdict
+from overweave.overlay.session import Session
+from overweave.remote.facts.engine import Engine
+
+from . import causes, large
+from . import probe as services
+from .former_ingress import look_without_former_ingress
+from .matrix import MESH_PORT, NEEDS_IPVS, ServiceProof
+from .published import Published
+from .site import Site, site_of
+
+
+def prove(session: Session) -> ServiceProof:
+    """Prove services of the swarm, from every host to a replica on every host. Goes on without hosts where
+    the swarm starts nothing.
+
+    Raises `UsageError` for a single host, and `Refused` if there is no swarm, no overlay network, or no
+    container of Overweave on it.
+    """
+    place.refuse_one(session)
+    facts = look_without_former_ingress(session)
+    fleet = session.fleet
+    started = session.clock.monotonic()
+    site = site_of(facts)
+    nodes = {node: name for node, name in site.nodes.items() if name not in site.closed}
+    if not nodes:
+        why, fix = next(iter(site.closed.values()))
+        raise Refused(why, hint=fix)
+    engines = {n: engine for n in nodes.values() if isinstance(engine := facts.hosts[n].engine, Engine)}
+    containers = place.stands(facts)
+    networks = {n.id for engine in engines.values() if (n := engine.network(fleet.network.name)) is not None}
+    lacking = [name for name in nodes.values() if name not in containers]
+    if lacking or len(networks) != 1:
+        where = ", ".join(lacking or fleet.names)
+        raise Refused(
+            f"Overweave has no container on the network {fleet.network.name} on {where}",
+            hint="run `fab deploy-overlay`, which creates the network and a container on every host",
+        )
+    (network,) = networks
+    proof = _call(session, site, nodes, network, mesh=bool(ingress.current(facts)))
+    return replace(proof, seconds=session.clock.monotonic() - started)
+
+
+def _call(
+    session: Session, site: Site, nodes: Mapping[str, str], network: str, *, mesh: bool
+) -> ServiceProof:
+    fleet, containers = session.fleet, place.stands(site.facts)
+    hosts = tuple(nodes.values())
+    with services.running(
+        session.hosts,
+        site.manager,
+        nodes,
+        image=fleet.images.probe,
+        network_id=network,
+        clock=session.clock,
+        cancel=session.cancel,
+        progress=session.progress,
+        mesh=mesh,
+        besides=site.besides(hosts),
+    ) as running:
+        session.progress("", f"calling the services from {len(nodes)} hosts")
+        writers = {name: session.hosts[name] for name in hosts}
+        checks = services.ask(writers, containers, site, running, cancel=session.cancel)
+        answers: dict[str, Verdict] = dict.fromkeys(hosts, large.AFTER_SMALL)
+        if all(its[MESH_PORT].ok for its in checks.values()):
+            answers = large.fetch_all(session, site, hosts, large.Page(running.large), times=2)
+        proof = ServiceProof(
+            fleet.network.name,
+            fleet.names,
+            checks,
+            without_ingress=not mesh,
+            large=answers,
+            left_out={name: "; ".join(why) for name, why in site.closed.items()},
+        )
+        # Now, while the firewalls have the engines' rules for these ports.
+        return _explained(session, site, running, proof) if proof.red else proof
+
+
+def _explained(session: Session, site: Site, running: services.Running, proof: ServiceProof) -> ServiceProof:
+    mesh = [Published(port) for port in (running.mesh, running.large) if port]
+    ports = {host: [Published(port, services.PORT), *mesh] for host, port in running.ports.items()}
+    without = causes.without_ipvs(session) if any(kind in NEEDS_IPVS for _, kind in proof.red) else ()
+    return replace(proof, without_ipvs=without, dropped=causes.firewalls(session, site, ports, without))

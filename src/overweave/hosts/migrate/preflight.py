@@ -1,0 +1,188 @@
+"""What can't move to a swarm. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from ipaddress import IPv4Network
+from itertools import islice
+
+from overweave.backends.choice import no_swarm
+from overweave.backends.cluster_store import placement
+from overweave.backends.cluster_store.preflight import store
+from overweave.backends.swarm.preflight.swarm import ignored_settings
+from overweave.core.findings import Finding, error, warning
+from overweave.core.model import ENCRYPTED, ETCD
+from overweave.core.names import SWARM_NAMES, fits_swarm
+from overweave.overlay.free_subnets import swarm_pool
+from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
+from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.swarm.migration import Overlay, Wired
+from overweave.remote.facts.swarm.records import INGRESS
+from overweave.remote.steps.networks import GATEWAY_BRIDGE
+
+from .turn import Site
+
+
+def findings(site: Site) -> list[Finding]:
+    """Errors prevent the migration. A warning says what a network loses in a swarm."""
+    nodes = frozenset(advertise.node for advertise in site.advertise.values())
+    outsiders = [*store.elsewhere(site.facts), *store.others(site.facts, nodes)]
+    return [*outsiders, *_hosts(site), *_networks(site), *_containers(site), *_addresses(site)]
+
+
+def pool(site: Site) -> str:
+    """The range for the swarm's own networks, which leaves the subnets of the store's networks free."""
+    overlays = [IPv4Network(part.subnet, strict=False) for o in site.networks.values() for part in o.pools]
+    return swarm_pool(site.facts, overlays)
+
+
+def _hosts(site: Site) -> Iterator[Finding]:
+    for name in site.fleet.names:
+        host = site.host(name)
+        engine, unit = host.engine, host.unit
+        if not isinstance(engine, Engine) or not isinstance(unit, Unit):
+            yield error("move.engine", "Docker is not installed on this host", host=name)
+            continue
+        if site.state[name].note:
+            if site.joined(name) and not engine.member.active:
+                why = engine.member.error or "see `docker info` on the host"
+                yield error(
+                    "move.swarm",
+                    f"the engine's state in the swarm is {engine.member.state}",
+                    fix=why,
+                    host=name,
+                )
+            continue
+        if not engine.running:
+            yield error(
+                "move.engine", "the engine is down", fix="start it: `systemctl start docker`", host=name
+            )
+        elif engine.member.there:
+            yield error(
+                "move.swarm",
+                "the host is already in a swarm, which this migration did not make",
+                fix="run `docker swarm leave` there if nothing needs that swarm, or leave the host out",
+                host=name,
+            )
+        elif placement.kind_known_to(host) == ETCD:
+            yield error(
+                "move.store",
+                "the engine uses a store in etcd, and only a store in Consul can be migrated",
+                fix="run `fab destroy-overlay`, then `fab deploy-overlay --backend swarm`",
+                host=name,
+            )
+        elif STORE_FLAG not in unit.drop_in:
+            yield error(
+                "move.flags",
+                "the engine has a cluster store that Overweave did not configure"
+                if unit.uses_store
+                else "the engine has no cluster store",
+                fix="remove the cluster flags from its unit or daemon.json, then run `fab deploy-overlay`"
+                if unit.uses_store
+                else "run `fab deploy-overlay` first, or leave the host out and `fab add-host` it afterwards",
+                host=name,
+            )
+        if why := no_swarm(host, engine) if engine.running else "":
+            yield error("move.engine", f"the host has {why}", fix="see `fab backends`", host=name)
+        yield from ignored_settings(host, port=site.fleet.swarm.port, pool=site.fleet.swarm.pool is not None)
+
+
+def _networks(site: Site) -> Iterator[Finding]:
+    if site.fleet.network.name not in site.networks:
+        yield error(
+            "move.network",
+            f"the store has no network {site.fleet.network.name}",
+            fix="run `fab deploy-overlay` to create it, or name another one with --network",
+        )
+    known = [o for host in site.state.values() for o in host.networks]
+    for name, overlay in sorted(site.networks.items()):
+        if len({o.id for o in known if o.name == name}) > 1:
+            yield error(
+                "move.network",
+                f"the store has several networks called {name}",
+                fix="remove all but one: `docker network rm ID`",
+            )
+        for what, why in _not_movable(overlay):
+            yield error("move.network", f"network {name} {what}", fix=why)
+        if reserved := [a for part in overlay.pools for a in part.reserved]:
+            yield warning(
+                "move.network",
+                f"network {name} reserves {', '.join(reserved)} (--aux-address)",
+                matters="a swarm may give these addresses to containers",
+            )
+
+
+def _not_movable(overlay: Overlay) -> Iterator[tuple[str, str]]:
+    if overlay.name in (INGRESS, GATEWAY_BRIDGE):
+        yield "has a name that every swarm uses itself", "move its containers to a network with another name"
+    elif not fits_swarm(overlay.name):
+        yield "has a name that no swarm accepts", f"move its containers to another network: {SWARM_NAMES}"
+    if overlay.driver != "overlay":
+        yield (
+            f"uses the driver {overlay.driver}, which is not one of Docker's own",
+            "see the plugin's documentation",
+        )
+    if overlay.ipam != "default":
+        yield (
+            f"gets its addresses from the driver {overlay.ipam}, which is not one of Docker's own",
+            "remove the network, or create it again without that driver",
+        )
+    if overlay.ipv6:
+        yield "has IPv6, which overlays of a swarm don't support", "create it again without --ipv6"
+    if ENCRYPTED in overlay.options:
+        yield (
+            "is encrypted, so no container could join it so far",
+            "remove it, and create it again after the migration",
+        )
+
+
+def _containers(site: Site) -> Iterator[Finding]:
+    ids = {overlay.id: name for name, overlay in site.networks.items()}
+    for host in site.order:
+        if not site.has_flags(host):
+            continue
+        for wired in site.state[host].containers.values():
+            if wired.seats and wired.removes_itself and wired.running:
+                yield error(
+                    "move.container",
+                    f"container {wired.name} removes itself when it stops (--rm)",
+                    fix="wait until it has ended, or run it without --rm",
+                    host=host,
+                )
+            if name := _by_id(wired, ids):
+                yield error(
+                    "move.container",
+                    f"container {wired.name} was created with the id of network {name} instead of its name",
+                    matters="the network gets another id in the swarm",
+                    fix=f"create the container again with --network {name}",
+                    host=host,
+                )
+
+
+def _by_id(wired: Wired, ids: dict[str, str]) -> str:
+    whole = [id_ for id_ in ids if len(wired.mode) >= 12 and id_.startswith(wired.mode)]
+    return ids[whole[0]] if whole and wired.mode not in ids.values() else ""
+
+
+def _addresses(site: Site) -> Iterator[Finding]:
+    """A swarm takes the lowest free address of each network for itself when the first container joins
+    (20.10)."""
+    fixed: dict[str, set[str]] = {}
+    for host in site.order:
+        for wired in site.state[host].containers.values() if site.has_flags(host) else ():
+            for network, seat in wired.seats.items():
+                if wired.running and seat.fixed:
+                    fixed.setdefault(network, set()).add(seat.fixed)
+    for network, addresses in sorted(fixed.items()):
+        part = site.networks[network].pools[0]
+        subnet = IPv4Network(part.subnet, strict=False)
+        nobodys = (str(subnet.network_address), part.gateway or str(subnet[1]))
+        where = IPv4Network(part.range or part.subnet, strict=False)
+        first = [a for a in map(str, islice(where, 4)) if a not in nobodys][:2]
+        if addresses.issuperset(first):
+            yield error(
+                "move.address",
+                f"containers have the first addresses of network {network} as fixed ones: {', '.join(first)}",
+                matters="a swarm needs one of them for itself",
+                fix=f"run `docker network disconnect {network} CONTAINER`, and connect it with another --ip",
+            )

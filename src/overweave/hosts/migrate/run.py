@@ -1,0 +1,171 @@
+"""`fab migrate`: move a fleet from its cluster store to a swarm in place, host by host, with a proof after
+each one. The way back works as long as the store exists."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, replace
+
+from overweave.backends.cluster_store.preflight import store
+from overweave.core.errors import EngineError, OverweaveError, Refused, refuse
+from overweave.core.findings import Finding, refusals
+from overweave.core.model import CONSUL, SWARM, Fleet
+from overweave.core.parallel import each
+from overweave.overlay import changes, deploy
+from overweave.overlay.gather import gather_facts
+from overweave.overlay.gather_details import gather_details
+from overweave.overlay.preflight.checks import findings
+from overweave.overlay.proof import noted
+from overweave.overlay.proof.matrix import Matrix
+from overweave.overlay.session import Session
+from overweave.remote.apply.run import apply
+from overweave.remote.facts.swarm import contents as swarm_contents
+from overweave.remote.facts.swarm import migration as facts_of_move
+from overweave.remote.facts.swarm import nodes as swarm
+from overweave.remote.facts.swarm.nodes import SwarmFacts
+from overweave.remote.steps import Plan
+
+from . import preflight as migration_preflight
+from .finish import finish
+from .losses import refusals_for_losses
+from .to_store import to_store
+from .to_swarm import to_swarm
+from .turn import Site, Turn
+
+BETWEEN = ("pairs.", "kernel.", "firewall.", "resources.", "identity.", "travel.")
+"""The preflight checks that hosts need before their engines join a swarm."""
+ROUNDS = 3
+
+
+@dataclass(frozen=True)
+class Migration:
+    """``to``: `SWARM` or `CONSUL`. ``turns`` is empty if nothing is left to do."""
+
+    to: str
+    findings: tuple[Finding, ...]
+    turns: tuple[Turn, ...]
+
+
+def gather_site(session: Session) -> Site:
+    """Like `gather_facts` for a fleet with a store, whichever hosts have already moved."""
+    session.fleet = replace(session.fleet, backend=CONSUL)
+    facts = gather_facts(session)
+    state = each(
+        session.fleet.names,
+        lambda name: facts_of_move.gather_migration(session.hosts[name], facts.hosts[name]),
+        cancel=session.cancel,
+    ).all()
+    return Site(facts, state)
+
+
+def make_migration(session: Session, to: str) -> Migration:
+    """Raises `Refused`, or `FleetError` with several of them, for everything that can't move."""
+    site = gather_site(session)
+    if to == CONSUL:
+        refuse(refusals_for_losses(site, _ask_manager(session, site)))
+        return Migration(to, (), to_store(site))
+    problems = _check(session, site)
+    refuse(refusals(problems))
+    return Migration(to, tuple(problems), _turns_to_swarm(site))
+
+
+def _ask_manager(session: Session, site: Site) -> SwarmFacts | None:
+    """What a manager says about the swarm; None if no manager answers."""
+    for name in filter(site.joined, site.fleet.names):
+        with contextlib.suppress(EngineError):
+            engine = session.hosts[name].engine
+            return replace(swarm.gather_nodes(engine), contents=swarm_contents.gather_contents(engine))
+    return None
+
+
+def carry_out(session: Session, migration: Migration, before: Callable[[Turn], None]) -> Matrix | None:
+    """The last proof; None if there was nothing to do. ``before`` is called with each turn.
+
+    Raises `OverweaveError` if a proof fails: the hosts whose turn had not come are unchanged.
+    """
+    matrix = None
+    turns = migration.turns
+    for _ in range(ROUNDS):
+        for turn in turns:
+            before(turn)
+            apply(turn.plan, changes.world(session))
+            if turn.proves:
+                matrix = _proven(session, migration.to, turn)
+        if not turns:
+            break
+        site = gather_site(session)
+        turns = to_store(site) if migration.to == CONSUL else _turns_to_swarm(site)
+    if turns:
+        raise deploy.still_different(Plan(tuple(s for turn in turns for s in turn.plan.stages)))
+    if migration.to == CONSUL and migration.turns:
+        noted.forget_proof(_among(session, SWARM, session.fleet.names))
+    return matrix
+
+
+def make_finish(session: Session) -> Plan:
+    """Raises `Refused` unless all hosts have moved."""
+    site = gather_site(session)
+    if not any(host.note for host in site.state.values()):
+        return Plan()
+    left = [turn.host for turn in _turns_to_swarm(site) if turn.host]
+    if left:
+        raise Refused(
+            f"these hosts have not moved yet: {', '.join(left)}",
+            hint="run `fab migrate --to swarm` to go on, or `fab migrate --to consul` to go back",
+        )
+    nodes = frozenset(advertise.node for advertise in site.advertise.values())
+    refuse(refusals([] if site.fleet.store.external else store.others(site.facts, nodes)))
+    return finish(site)
+
+
+def finish_migration(session: Session, plan: Plan) -> Matrix:
+    """Remove the store, and prove the fleet without it."""
+    apply(plan, changes.world(session))
+    return _prove(session, SWARM, session.fleet.names)
+
+
+def _check(session: Session, site: Site) -> list[Finding]:
+    problems = migration_preflight.findings(site)
+    if any(map(site.has_flags, site.fleet.names)) and not refusals(problems):
+        wanted = _fleet_in_swarm(site)
+        facts = gather_details(replace(session, fleet=wanted), site.facts.with_fleet(wanted))
+        problems += [finding for finding in findings(facts) if finding.check.startswith(BETWEEN)]
+    return problems
+
+
+def _fleet_in_swarm(site: Site) -> Fleet:
+    hosts = tuple(replace(host, manager=host.name in site.managers) for host in site.fleet.hosts)
+    return replace(site.fleet, backend=SWARM, hosts=hosts)
+
+
+def _turns_to_swarm(site: Site) -> tuple[Turn, ...]:
+    return to_swarm(site, pool=migration_preflight.pool(site))
+
+
+def _proven(session: Session, to: str, turn: Turn) -> Matrix:
+    matrix = _prove(session, to, turn.proves)
+    if not matrix.green:
+        pairs = ", ".join(f"{p.source} -> {p.target} ({' '.join(p.failed)})" for p in matrix.red[:10])
+        causes = "".join(f"\n    {cause.summary}" for cause in matrix.causes[:3])
+        raise OverweaveError(
+            f"after {turn.host} had moved, the proof failed for {pairs}: the other hosts were not touched"
+            f"{causes}",
+            hint="fix that and run the same command again, or go back: `fab migrate --to consul`",
+        )
+    return matrix
+
+
+def _prove(session: Session, to: str, names: Collection[str]) -> Matrix:
+    part = _among(session, to, names)
+    return changes.proven(part, gather_facts(part))
+
+
+def _among(session: Session, backend: str, names: Collection[str]) -> Session:
+    """A session for only these hosts, which all have the same backend by now."""
+    hosts = tuple(host for host in session.fleet.hosts if host.name in names)
+    return replace(
+        session,
+        fleet=replace(session.fleet, backend=backend, hosts=hosts),
+        hosts={host.name: session.hosts[host.name] for host in hosts},
+    )

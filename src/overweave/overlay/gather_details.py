@@ -1,0 +1,148 @@
+"""Gather the facts that only preflight needs."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from functools import partial
+
+from overweave.backends.cluster_store.lost_records import unrecorded_on
+from overweave.backends.swarm.endpoints import control_addresses, routers
+from overweave.core.errors import ConnectionProblem, NoWayToPorts
+from overweave.core.parallel import each, meanwhile
+from overweave.overlay.preflight.needed_ports import listens
+from overweave.overlay.preflight.path_quality import wanted_mtu
+from overweave.overlay.preflight.paths import nothing_arrives
+from overweave.remote.facts import machine
+from overweave.remote.facts.between import measure as pairs
+from overweave.remote.facts.between.paths import PairFacts
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.store import external, remembered
+from overweave.remote.facts.store import service as store_service
+from overweave.remote.facts.store.external import External
+from overweave.remote.facts.store.remembered import Remembered
+
+from .addresses import Advertise, addresses, vxlan_port
+from .flows import flows, in_vpn
+from .session import Session
+from .tunnel.connections import connected, is_stale
+from .tunnel.move import unrouted
+from .tunnel.mtu import with_bottleneck
+from .tunnel.survey import gather_before_tunnel
+
+HANDSHAKE_SECONDS = 5
+"""WireGuard repeats a handshake after this time."""
+
+
+def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
+    """What preflight needs to know beyond `look`: the hosts' own state, and the paths between them."""
+    session.progress("", "looking at what would break, on all hosts and between them")
+    machines = meanwhile(partial(gather_machines, session, facts))
+    if not session.fleet.in_swarm:
+        facts = replace(facts, closed=_closed(session))
+    if session.fleet.store.external:
+        facts = replace(facts, external=_external(session, besides=facts.closed))
+    if session.fleet.agents and not session.fleet.store.in_engine:
+        facts = replace(facts, programs=_programs(session))
+    facts = replace(_with_paths(session, facts), machines=machines())
+    if _vpn_is_silent(facts):
+        session.progress("", "nothing arrives through the VPN: measuring again, after its next handshake")
+        session.clock.pause(HANDSHAKE_SECONDS)
+        facts = _with_paths(session, facts)
+    return replace(facts, remembered=remember(session, facts))
+
+
+def _vpn_is_silent(facts: FleetFacts) -> bool:
+    """An idle VPN has no sessions. The measurement makes both hosts start one at the same moment, and two
+    handshakes that cross may cancel each other."""
+    hosts = in_vpn(facts)
+    paths = facts.pairs.paths if facts.pairs and hosts else {}
+    return any(nothing_arrives(path) for (host, _), path in paths.items() if host in hosts)
+
+
+def _with_paths(session: Session, facts: FleetFacts) -> FleetFacts:
+    _, refused = addresses(facts)
+    if refused:
+        return facts
+    if session.fleet.tunnel and (unrouted(facts) or is_stale(facts) or not connected(facts)):
+        return gather_before_tunnel(session, facts)
+    return replace(
+        with_bottleneck(session, facts), pairs=measure_paths(session, facts, mtu=wanted_mtu(facts))
+    )
+
+
+def gather_machines(session: Session, facts: FleetFacts) -> dict[str, machine.Machine]:
+    """The kernels, routes, firewalls and disks of all hosts. No packet is sent between them."""
+    by_host = flows(facts)
+    return each(
+        session.fleet.names,
+        lambda name: machine.gather_machine(
+            session.hosts[name], facts.hosts[name], clock=session.clock, flows=by_host[name]
+        ),
+        cancel=session.cancel,
+    ).all()
+
+
+def measure_paths(session: Session, facts: FleetFacts, *, mtu: int) -> PairFacts:
+    """Measure the underlay between all hosts, in both directions, with packets of up to ``mtu`` bytes.
+
+    The hosts' advertise addresses must be known.
+    """
+
+    def between(own: Mapping[str, Advertise], *, ports: bool, control: bool = False) -> PairFacts:
+        return pairs.measure(
+            session.hosts,
+            {name: a.address for name, a in own.items()},
+            listens(facts) if ports else {},
+            mtu=min(a.mtu for a in own.values()) if control else mtu,
+            vxlan=vxlan_port(facts),
+            clock=session.clock,
+            cancel=session.cancel,
+            routers={name: (address, 0) for name, address in routers(facts, control=control).items()},
+        )
+
+    data, control = addresses(facts)[0], control_addresses(facts)
+    if data == control:
+        return between(data, ports=True)
+    return between(data, ports=False).with_ports_of(between(control, ports=True, control=True))
+
+
+def remember(session: Session, facts: FleetFacts) -> dict[str, Remembered]:
+    """What hosts know about overlays without a record in the store. Hosts that know of none are left out."""
+    return each(
+        unrecorded_on(facts),
+        lambda name: remembered.gather_remembered(session.hosts[name], facts.hosts[name]),
+        cancel=session.cancel,
+    ).all()
+
+
+def _programs(session: Session) -> dict[str, str]:
+    names = session.fleet.agents
+    return each(names, lambda name: store_service.version(session.hosts[name]), cancel=session.cancel).all()
+
+
+def _closed(session: Session) -> dict[str, NoWayToPorts]:
+    """Hosts whose ports can't be reached. The store and the gossip answer there."""
+    closed = {}
+
+    def connect(name: str) -> None:
+        try:
+            session.hosts[name].stream("127.0.0.1", session.fleet.store.port).close()
+        except NoWayToPorts as e:
+            closed[name] = e
+        except ConnectionProblem:
+            # Nothing listens there yet.
+            session.hosts[name].check()
+
+    each(session.fleet.names, connect, cancel=session.cancel).all()
+    return closed
+
+
+def _external(session: Session, *, besides: Collection[str]) -> dict[str, External]:
+    return each(
+        [name for name in session.fleet.names if name not in besides],
+        lambda name: external.gather_external_store(
+            session.hosts[name], session.store(name), session.fleet.store
+        ),
+        cancel=session.cancel,
+    ).all()
