@@ -42,8 +42,7 @@ ON_ITS_OWN = f"rm {DROP_IN_FOLDER}/*-overweave.conf; systemctl daemon-reload; sy
 
 
 def gather_overlay(session: Session) -> FleetFacts:
-    """As `gather_facts`. The error about engines that hang says how to let them go on, if they may wait for their
-    store."""
+    """As `gather_facts`. The error about engines that hang says how to let them go on without their store."""
     try:
         return gather_facts(session)
     except OverweaveError as e:

@@ -68,8 +68,7 @@ def gather_facts(session: Session) -> FleetFacts:
 
 
 def gather_for_store(session: Session) -> FleetFacts:
-    """As `gather_facts`, for tasks that need a store of either kind. Raises `Refused` if the hosts have a swarm, or
-    will get one."""
+    """As `gather_facts`, for tasks that need a store of either kind. Raises `Refused` otherwise."""
     facts = gather_facts(session)
     if session.fleet.in_swarm:
         raise no_store()
@@ -84,7 +83,7 @@ def gather_for_consul(session: Session) -> FleetFacts:
 
 
 def gather_for_swarm(session: Session) -> FleetFacts:
-    """As `gather_facts`, for tasks that need a swarm. Raises `Refused` if the hosts have a store, or will get one."""
+    """As `gather_facts`, for tasks that need a swarm. Raises `Refused` otherwise."""
     facts = gather_facts(session)
     if not session.fleet.in_swarm:
         raise Refused(

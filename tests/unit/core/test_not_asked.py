@@ -48,7 +48,11 @@ def dies(its, name, after=0):
 def test_a_host_that_dies_in_the_middle_is_left_out_and_named(after):
     its = session()
     dies(its, "host2", after)
-    facts = its.look(lambda: (look(its), its.hosts["host2"].ask())[0] if "host2" in its.hosts else look(its))
+    facts = its.look(
+        lambda: (
+            (gather_facts(its), its.hosts["host2"].ask())[0] if "host2" in its.hosts else gather_facts(its)
+        )
+    )
     assert (its.fleet.names, tuple(its.hosts), tuple(facts.hosts)) == (("host1", "host3"),) * 3
     assert its.not_asked.hosts == ("host1", "host2", "host3")
     assert [*its.not_asked.lines()] == [("host2", "no answer", "is the host up?")]
@@ -58,7 +62,7 @@ def test_a_run_that_needs_all_hosts_ends_there():
     its = session(goes_on=False)
     dies(its, "host2")
     with pytest.raises(ConnectionProblem, match=r"^host2: no answer"):
-        its.look(lambda: look(its))
+        its.look(lambda: gather_facts(its))
 
 
 def test_so_does_a_look_whose_hosts_are_all_gone():
@@ -66,7 +70,7 @@ def test_so_does_a_look_whose_hosts_are_all_gone():
     for name in its.fleet.names:
         dies(its, name)
     with pytest.raises(FleetError):
-        its.look(lambda: look(its))
+        its.look(lambda: gather_facts(its))
 
 
 def test_what_failed_for_a_host_that_is_gone_is_done_again_whatever_it_was_called():
@@ -128,18 +132,18 @@ def hang(its, *names):
 def test_an_engine_that_hangs_is_left_out_and_stops_a_change():
     its = session()
     hang(its, "host2")
-    assert tuple(its.look(lambda: look(its)).hosts) == ("host1", "host3")
+    assert tuple(its.look(lambda: gather_facts(its)).hosts) == ("host1", "host3")
     its = session(goes_on=False)
     hang(its, "host2")
     with pytest.raises(EngineSilent, match=r"^host2: it hangs\n  -> it may be waiting for the swarm"):
-        look(its)
+        gather_facts(its)
 
 
 def test_where_all_engines_hang_that_is_what_is_seen():
     """They wait for a store whose only server is off."""
     its = session(2)
     hang(its, "host1", "host2")
-    facts = its.look(lambda: look(its))
+    facts = its.look(lambda: gather_facts(its))
     assert [host.engine for host in summarize(facts).hosts] == ["20.10.5+dfsg1 HANGS"] * 2
 
 

@@ -95,7 +95,7 @@ def test_managers_that_answer_and_are_not_named_count(fleet):
     ids=["restarted manager", "worker"],
 )
 def test_a_host_that_lists_itself_as_a_manager_votes_only_with_such_a_certificate(fleet, manager, seen):
-    facts = look(fleet.session("host1", "host3"))
+    facts = gather_facts(fleet.session("host1", "host3"))
     host, now = facts.hosts["host3"], datetime.now(UTC)
     host = replace(
         host,

@@ -81,7 +81,7 @@ def test_a_swarm_is_seen_as_its_manager_sees_it():
 
 def test_workers_alone_do_not_tell_their_nodes():
     fleet = Fleet(3, **SWARM).begin()
-    assert look(fleet.session("host2", "host3")).swarm is None
+    assert gather_facts(fleet.session("host2", "host3")).swarm is None
     assert fleet.clock.pauses == [], "nobody becomes a manager by waiting"
 
 
@@ -92,7 +92,7 @@ def test_a_manager_that_can_not_tell_is_passed_over():
         raise EngineError("listing the swarm's nodes: The swarm does not have a leader.", status=503)
 
     fleet.engines["host1"].nodes = nodes
-    assert look(fleet.session()).swarm.leader == "host1"
+    assert gather_facts(fleet.session()).swarm.leader == "host1"
     assert fleet.clock.pauses == []
 
 
@@ -103,7 +103,7 @@ def test_without_a_manager_that_tells_one_is_waited_for_a_while():
         raise EngineError("listing the swarm's nodes: The swarm does not have a leader.", status=503)
 
     fleet.engines["host1"].nodes = nodes
-    assert look(fleet.session()).swarm is None
+    assert gather_facts(fleet.session()).swarm is None
     assert SETTLING_SECONDS <= fleet.clock.now - fleet.clock.started < SETTLING_SECONDS + 2
 
 
@@ -127,7 +127,7 @@ def test_a_node_of_an_engine_that_runs_is_waited_for_until_it_is_ready():
 def test_a_node_that_does_not_come_is_told_as_it_is():
     fleet = Fleet(3, **SWARM).begin()
     fleet.engines["host1"].swarm.lose(fleet.engines["host3"].node)
-    nodes = look(fleet.session()).swarm.nodes
+    nodes = gather_facts(fleet.session()).swarm.nodes
     assert [node.state for node in nodes.values()] == ["ready", "ready", "down"]
     assert fleet.clock.now - fleet.clock.started >= SETTLING_SECONDS
 
@@ -135,7 +135,7 @@ def test_a_node_that_does_not_come_is_told_as_it_is():
 def test_a_node_of_a_host_that_was_not_named_is_not_waited_for():
     fleet = Fleet(3, **SWARM).begin()
     fleet.lose("host3")
-    nodes = look(fleet.session("host1", "host2")).swarm.nodes
+    nodes = gather_facts(fleet.session("host1", "host2")).swarm.nodes
     assert [node.state for node in nodes.values()] == ["ready", "ready", "down"]
     assert fleet.clock.pauses == []
 
@@ -145,6 +145,6 @@ def test_a_node_that_fails_for_a_moment_is_looked_at_again():
     engine = fleet.engines["host2"]
     engine.calls.clear()
     engine.fails_for = 2
-    facts = look(fleet.session())
+    facts = gather_facts(fleet.session())
     answers = engine.calls.count("reading the engine's state")
     assert (facts.hosts["host2"].engine.member.state, answers) == ("active", 3)
