@@ -20,6 +20,7 @@ from overweave.core.command import Secret
 from overweave.core.model import ANCHOR_LABEL, AUTO, ETCD, MTU_OPTION
 from overweave.inventory import load
 from overweave.overlay.addresses import ENGINE_PORT
+from overweave.overlay.backend import with_backend
 from overweave.overlay.tunnel.interface import settle_tunnel
 from overweave.remote import certificates
 from overweave.remote.certificates import Issuer
@@ -308,7 +309,7 @@ class Site:
         etcd_is_wanted = fleet.backend == ETCD or fleet.store.in_etcd
         if not fleet.in_swarm and not etcd_is_wanted and fleet.store.servers is None:
             return settle_tunnel(fleet, hosts)
-        return settle_tunnel(backend.settle_backend(fleet, hosts), hosts)
+        return settle_tunnel(with_backend(fleet, hosts), hosts)
 
     def agent_runs(self, name):
         if self.boxes[name].service.get("running"):

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.findings import Finding
-from overweave.core.model import AUTO, CONSUL, IMAGES, SWARM, TITLES, Fleet
+from overweave.core.model import CONSUL, SWARM, TITLES, Fleet
 from overweave.overlay.preflight.engine_settings import forbidding_swarm
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
@@ -19,16 +19,6 @@ from overweave.remote.facts.host import HostFacts
 from .cluster_store import placement
 
 FIRST_WITH_ATTACHABLE = (1, 13)
-
-
-def settle_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
-    """The fleet with its backend, and with the hosts marked that run servers of the store or manage the
-    swarm."""
-    if fleet.backend == AUTO:
-        fleet = replace(fleet, backend=choose_backend(fleet, hosts)[0])
-    if fleet.backend in IMAGES:
-        fleet = replace(fleet, store=fleet.store.of_kind(fleet.backend))
-    return _with_managers(fleet, hosts) if fleet.in_swarm else placement.mark_servers(fleet, hosts)
 
 
 def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, str]:
@@ -120,21 +110,3 @@ def _ability(host: HostFacts) -> Ability:
     reasons = {kind: no_store(engine, kind) for kind in TITLES} | {SWARM: no_swarm(host, engine)}
     uses = SWARM if engine.member.there else placement.kind_known_to(host)
     return Ability(host.name, engine.version, {name: why for name, why in reasons.items() if why}, uses)
-
-
-def _with_managers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
-    """Mark the managers: those of the inventory, else the managers now. Others are added only if the
-    inventory wants more, or if there is no swarm yet."""
-    chosen = [host.name for host in fleet.hosts if host.manager]
-    wanted = fleet.swarm.managers
-    if not chosen:
-        engines = {n: e for n in fleet.names if isinstance(e := hosts[n].engine, Engine)}
-        if not all(engine.running for engine in engines.values()):
-            return fleet  # An engine that is down may be a manager: we see that when it runs.
-        members = {name: engine.member for name, engine in engines.items()}
-        chosen = [n for n, member in members.items() if member.manager]
-        has_swarm = any(member.there for member in members.values())
-        wanted = wanted or (len(chosen) if has_swarm else placement.default_servers(len(fleet.hosts)))
-        chosen = chosen[:wanted] if fleet.swarm.managers else chosen
-    chosen += placement.spread(fleet.hosts, chosen, (wanted or 0) - len(chosen))
-    return replace(fleet, hosts=tuple(replace(h, manager=h.name in chosen) for h in fleet.hosts))

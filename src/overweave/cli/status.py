@@ -8,11 +8,12 @@ from dataclasses import replace
 from invoke.exceptions import Exit
 from rich.console import Group
 
+from overweave.backends.cluster_store.gather import gather_for_consul
 from overweave.cli.report import data, not_asked, text, verdict
 from overweave.core.errors import Refused
 from overweave.core.not_asked import NotAsked
 from overweave.core.parallel import each
-from overweave.overlay.gather import await_engines, gather_facts, gather_for_consul
+from overweave.overlay.gather import await_engines, gather_facts
 from overweave.overlay.status import summarize
 from overweave.remote.facts import audit_log
 
@@ -45,8 +46,7 @@ def status(
             # A member that seems unknown is most likely a host that does not answer.
             state = replace(state, unlisted=())
         elif state.led_elsewhere and not c.host_names:
-            lacking = "manager of the swarm" if state.in_swarm else "server of the store"
-            state = replace(state, down=(*state.down, f"the inventory has no {lacking}"))
+            state = replace(state, down=(*state.down, f"the inventory has no {state.words.member}"))
         whole = {"healthy": state.healthy and not missing, "verdict": verdict.verdict(state, missing)}
         report = Group(text.state(state), *verdict.lines(state, missing))
         run.show(report, data.state(state) | whole | not_asked.data(missing), json)

@@ -14,12 +14,12 @@ from overweave.backends.cluster_store.backup import on_hosts
 from overweave.backends.cluster_store.backup import restore as backup_restore
 from overweave.backends.cluster_store.backup import save as backup_save
 from overweave.backends.cluster_store.backup.format import Backup
+from overweave.backends.cluster_store.gather import gather_for_store
 from overweave.backends.cluster_store.rebuild import run as rebuild_run
 from overweave.cli.report import data, store_data, store_text, text
 from overweave.cli.report import matrix as matrix_text
 from overweave.overlay import changes
 from overweave.overlay.doctor.fault import Checkup
-from overweave.overlay.gather import gather_for_store
 from overweave.overlay.session import Session
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts

@@ -8,6 +8,7 @@ from pathlib import Path
 from rich.text import Text
 
 from overweave.backends.cluster_store import gossip_key
+from overweave.backends.cluster_store.gather import gather_for_consul
 from overweave.backends.swarm import rotate as of_swarm
 from overweave.cli.report import data, text
 from overweave.core.command import Secret
@@ -15,7 +16,7 @@ from overweave.core.errors import Refused, UsageError
 from overweave.core.files import write_atomically
 from overweave.overlay import changes
 from overweave.overlay import deploy as pipeline
-from overweave.overlay.gather import gather_facts, gather_for_consul
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.place import refuse_without_network
 from overweave.overlay.session import Session, refuse_without_consul
 from overweave.overlay.tunnel.keys import replace_keys

@@ -10,11 +10,11 @@ from rich.text import Text
 
 from overweave.backends.swarm import lost_quorum, managers
 from overweave.backends.swarm import rotate as of_swarm
+from overweave.backends.swarm.gather import gather_for_swarm
 from overweave.cli.report import data, text
 from overweave.cli.report import matrix as matrix_text
 from overweave.core.model import ALL_AT_ONCE
 from overweave.overlay import changes, deploy
-from overweave.overlay.gather import gather_for_swarm
 from overweave.remote.apply.run import apply
 
 from . import overlay

@@ -5,17 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
-from overweave.backends.cluster_store import leave as leave_cluster_store
-from overweave.backends.cluster_store.leave import Known
-from overweave.backends.swarm.succession import promoted
-from overweave.core.errors import OverweaveError, Refused, refuse
-from overweave.core.findings import refusals
+from overweave.core.errors import OverweaveError, refuse
+from overweave.core.model import ALL_AT_ONCE
 from overweave.networks.declared.removal import carries_listed, departing
 from overweave.overlay import changes
-from overweave.overlay.doctor import examine
+from overweave.overlay.backend import backend_of
 from overweave.overlay.gather import gather_facts
-from overweave.overlay.plan import BACKENDS
-from overweave.overlay.preflight.migration import under_way
+from overweave.overlay.leaving import WHY
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.noted import noted
 from overweave.overlay.session import Session
@@ -24,9 +20,6 @@ from overweave.remote.apply.world import Done
 from overweave.remote.facts import networks
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.store import consul as store_facts
-from overweave.remote.facts.store.consul import Member
-from overweave.remote.facts.store.records import NODES
 from overweave.remote.steps import Plan, Stage
 
 ROUNDS = 4
@@ -47,46 +40,15 @@ class Change:
     matrix: Matrix | None
 
 
-def gather_live(session: Session) -> Live:
-    """The live state of all hosts. Raises `Refused` while a migration is under way."""
-    live = examine.gather_all(session)
-    refuse(refusals(under_way(live.facts)))
-    return live
-
-
 def listed_networks(session: Session, live: Live, name: str) -> tuple[Stage, ...]:
     """The stages that remove the host's networks from the inventory's list. Raises `Refused` if containers
     are on them that Overweave did not connect."""
     if not carries_listed(live.facts.hosts[name]):
         return ()
     host_networks = networks.gather_networks(session.hosts[name], devices=False)
-    reconciliation = departing(live.facts, host_networks, leave_cluster_store.WHY)
+    reconciliation = departing(live.facts, host_networks, WHY)
     refuse(reconciliation.refused)
     return reconciliation.plan.stages
-
-
-def known_of_host(session: Session) -> Known:
-    in_etcd = session.fleet.store.in_etcd
-    return Known(
-        members=store_agents(session),
-        peers=() if in_etcd else store_facts.peers(session.store()),
-        registered={key.removeprefix(NODES): value for key, value in session.keys().tree(NODES).items()},
-    )
-
-
-def store_agents(session: Session) -> Sequence[Member]:
-    """The agents of the Consul store; etcd has none."""
-    return () if session.fleet.store.in_etcd else store_facts.members(session.store())
-
-
-def refuse_living_address(live: Live, name: str, address: str) -> None:
-    for other, host in live.facts.hosts.items():
-        if host.interfaces.holding(address):
-            raise Refused(
-                f"{address} belongs to {other}, which answers",
-                host=name,
-                hint="give the address that the dead host had: --address ADDRESS",
-            )
 
 
 def until_gone(session: Session, plan: Plan, again: Callable[[], Plan], before: Before) -> tuple[Plan, Done]:
@@ -110,15 +72,15 @@ def until_gone(session: Session, plan: Plan, again: Callable[[], Plan], before: 
 
 def prove_others(session: Session, names: Sequence[str], change: Change) -> Change:
     """Add a proof of the hosts that stay, unless the network is missing or this state is already proven."""
-    new = promoted(change.plan)
-    hosts = (replace(h, manager=h.manager or h.name in new) for h in session.fleet.hosts if h.name in names)
+    backend = backend_of(session.fleet)
+    hosts = (h for h in backend.removal.roles_after(session.fleet, change.plan).hosts if h.name in names)
     rest = replace(
         session,
         fleet=replace(session.fleet, hosts=tuple(hosts)),
         hosts={name: session.hosts[name] for name in names},
     )
     facts = gather_facts(rest)
-    if BACKENDS[rest.fleet.backend](facts):
+    if backend.plan_deploy(facts, ALL_AT_ONCE):
         session.progress("", "`fab deploy-overlay` has work on the other hosts: see `fab plan-overlay`")
     engines = [host.engine for host in facts.hosts.values()]
     if not all(isinstance(e, Engine) and e.network(rest.fleet.network.name) for e in engines):

@@ -5,27 +5,19 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Sequence
 
-from overweave.backends.cluster_store import teardown as store_teardown
-from overweave.backends.cluster_store.placement import servers_known_to
-from overweave.backends.cluster_store.preflight import store
-from overweave.backends.swarm import deploy as swarm
-from overweave.backends.swarm import staying
-from overweave.backends.swarm import teardown as swarm_teardown
-from overweave.backends.swarm.nodes import foreign_nodes, member_of
 from overweave.core.command import query
 from overweave.core.errors import EngineSilent, FleetError, OverweaveError, Refused, refuse
 from overweave.core.findings import refusals
 from overweave.core.not_asked import unanswered
 from overweave.core.parallel import each
 from overweave.networks.declared.removal import carries_listed, removal, without_listed
-from overweave.overlay.addresses import addresses
+from overweave.overlay.backend import backend_of
 from overweave.overlay.changes import world
 from overweave.overlay.deploy import ROUNDS, still_different
 from overweave.overlay.gather import gather_facts
-from overweave.overlay.occupied import in_use, unreached
+from overweave.overlay.occupied import in_use
 from overweave.overlay.outage import own_addresses
 from overweave.overlay.preflight import migration
-from overweave.overlay.proof.noted import forget_proof
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.phases import remove_unused
 from overweave.remote.apply.run import apply
@@ -34,7 +26,6 @@ from overweave.remote.facts.docker_unit import DROP_IN, DROP_IN_FOLDER, FORMER_D
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import ip
-from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
 from overweave.remote.steps import Plan, some
 
 ON_ITS_OWN = f"rm {DROP_IN_FOLDER}/*-overweave.conf; systemctl daemon-reload; systemctl restart docker"
@@ -79,16 +70,7 @@ def make_teardown(session: Session, facts: FleetFacts, *, alone: bool = False) -
 def absent(facts: FleetFacts) -> dict[str, int]:
     """Addresses of the overlay's machines that were not named and may be dead, each with a port of its
     engine."""
-    hosts = facts.hosts.values()
-    if facts.swarm and facts.swarm.leader:
-        known = {node.address: GOSSIP_PORT for node in foreign_nodes(facts) if not node.ready}
-    elif facts.fleet.in_swarm:
-        known = {address: port for host in hosts for address, port in member_of(host).managers.items()}
-    elif facts.fleet.store.external:
-        known = {}
-    else:
-        engines = (node.rpartition(":")[0] for node in (facts.store.nodes if facts.store else ()))
-        known = dict.fromkeys((*engines, *(a for host in hosts for a in servers_known_to(host))), GOSSIP_PORT)
+    known = backend_of(facts.fleet).removal.absent(facts)
     return {address: known[address] for address in sorted(known.keys() - own_addresses(facts)) if ip(address)}
 
 
@@ -101,23 +83,13 @@ def if_gone(network: str, dead: Sequence[str], left: Sequence[str]) -> str:
 
 
 def _make_teardown(session: Session, facts: FleetFacts, *, alone: bool) -> Plan:
-    if session.fleet.in_swarm:
-        if begin := swarm.start_engines(facts):
-            return begin
-        listed, facts = _without_listed(session, facts)
-        refuse([] if alone else staying.refusals(facts))
-        plan = swarm_teardown.teardown(facts)
-        refuse(in_use(facts, plan))
-        return Plan(listed.stages + plan.stages + remove_unused(facts, plan).stages)
-    advertise, _ = addresses(facts)
-    nodes = frozenset(a.node for a in advertise.values())
-    # An external store stays as it is, together with the other engines that use it.
-    others = [] if session.fleet.store.external else store.others(facts, nodes)
-    refuse([] if alone else refusals([*store.elsewhere(facts), *others]))
+    of_backend = backend_of(session.fleet).removal
+    if first := of_backend.prepare_destroy(facts, alone=alone):
+        return first
     listed, facts = _without_listed(session, facts)
-    plan = store_teardown.teardown(facts, alone=alone)
+    plan = of_backend.plan_destroy(facts, alone=alone)
     refuse(in_use(facts, plan))
-    refuse(unreached(facts, plan, lambda name: session.hosts[name].engine))
+    refuse(of_backend.unseen_users(session, facts, plan))
     return Plan(listed.stages + plan.stages + remove_unused(facts, plan).stages)
 
 
@@ -146,8 +118,7 @@ def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFac
 def tear_down(session: Session, plan: Plan, make: Callable[[Session, FleetFacts], Plan]) -> None:
     """Carry out a teardown, and look again until nothing is left: a stopped engine has to start first."""
     left = plan
-    if session.fleet.in_swarm:
-        forget_proof(session)
+    backend_of(session.fleet).removal.begin_destroy(session)
     for _ in range(ROUNDS):
         if not left:
             return

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from overweave.backends.swarm import replace_address
 from overweave.core.errors import Refused, refuse
 from overweave.core.findings import refusals
 from overweave.core.model import Batch
 from overweave.overlay import changes
 from overweave.overlay.addresses import underlay_addresses
-from overweave.overlay.deploy import deploy
+from overweave.overlay.backend import backend_of
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.network import existing_overlay, underlay_mtu
 from overweave.overlay.preflight.migration import under_way
@@ -35,16 +34,13 @@ def known_inside(facts: FleetFacts) -> list[str]:
     inside = [
         name for name in fleet.names if name not in keeping or (fleet.tunnel and facts.hosts[name].rejoining)
     ]
-    carrying = fleet.managers if fleet.in_swarm else fleet.servers
-    return sorted(inside, key=lambda name: (not facts.hosts[name].rejoining, name in carrying))
+    return sorted(inside, key=lambda name: (not facts.hosts[name].rejoining, name in fleet.control_plane))
 
 
 def describe_new_addresses(facts: FleetFacts) -> str:
     """What it costs the hosts that are `known_inside`; "" if there are none."""
     inside = known_inside(facts)
-    cost = "Its engine restarts for that; with a server of the store, the other engines may restart, too"
-    if facts.fleet.in_swarm:
-        cost = f"It leaves the swarm and joins it again: {replace_address.COST}"
+    cost = backend_of(facts.fleet).removal.readdress_cost
     first = f"The overlay knows {some(inside)} by addresses in the tunnel, so first each gets its own."
     return f"{first} {cost}." if inside else ""
 
@@ -113,9 +109,4 @@ def _give_own_address(session: Session, name: str, before: Before) -> tuple[Plan
     fleet = session.fleet
     assert fleet.tunnel is not None
     session.fleet = replace(fleet, tunnel=replace(fleet.tunnel, keeping=fleet.tunnel.keeping | {name}))
-    if not fleet.in_swarm:
-        done = deploy(session, before=before)
-        return done.plan, done.matrix or changes.proven(session, done.facts)
-    plan = replace_address.make_plan(session, gather_facts(session), name)
-    before(plan)
-    return plan, replace_address.carry_out(session, plan)
+    return backend_of(fleet).removal.readdress(session, name, before)

@@ -2,23 +2,14 @@
 
 from __future__ import annotations
 
-from overweave.backends.cluster_store import leave as leave_cluster_store
-from overweave.backends.cluster_store import obstacles as hosts_preflight
-from overweave.backends.swarm import leave as leave_swarm
-from overweave.core.errors import Refused, refuse
+from overweave.core.errors import Refused
+from overweave.overlay.backend import backend_of
+from overweave.overlay.leaving import gather_live
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel import phases as tunnel_phases
 from overweave.remote.steps import Plan
 
-from .change import (
-    Before,
-    Change,
-    gather_live,
-    known_of_host,
-    listed_networks,
-    prove_others,
-    until_gone,
-)
+from .change import Before, Change, listed_networks, prove_others, until_gone
 
 
 def make_leave(
@@ -34,13 +25,8 @@ def make_leave(
         )
     live = gather_live(session)
     address = address or live.vteps.get(name, "")
-    if session.fleet.in_swarm:
-        plan = leave_swarm.leave(live, name, disconnect=disconnect)
-    else:
-        address = address or live.chosen.get(name, "")
-        refuse(hosts_preflight.obstacles(live, name, address, disconnect=disconnect))
-        known = known_of_host(session)
-        plan = leave_cluster_store.leave(live, name, address, known, session.serving)
+    removal = backend_of(session.fleet).removal
+    plan, address = removal.plan_leave(session, live, name, address, disconnect=disconnect)
     tunnel = tunnel_phases.leave(live.facts, name, address)
     return Plan((*listed_networks(session, live, name), *plan.stages, *tunnel.stages)), address
 

@@ -10,13 +10,13 @@ from types import MappingProxyType
 
 from overweave.core.errors import Refused
 from overweave.core.ip import is_ipv6
-from overweave.core.model import VXLAN_PORT, Host, Tunnel
-from overweave.remote.facts.engine import Engine
+from overweave.core.model import Host, Tunnel
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.interfaces import Interfaces
 from overweave.remote.facts.parsing import ip
 from overweave.remote.facts.tunnel import INTERFACE
 
+from .backend import backend_of
 from .tunnel.interface import kept_address, tunnel_interfaces, tunnel_mtu
 
 ENGINE_PORT = 2376
@@ -240,15 +240,14 @@ def _no_room(tunnel: Tunnel, name: str) -> Refused:
 
 def underlay_addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], list[Refused]]:
     """The address of every host outside of any tunnel, and a refusal for each host without one."""
-    fleet = facts.fleet
+    fleet, backend = facts.fleet, backend_of(facts.fleet)
     hosts = {host.name: facts.hosts[host.name] for host in fleet.hosts}
     if refusal := _needs_ipv4(facts):
         return {}, [refusal]
     if fleet.tunnel:
         outside = {name: _without_tunnel(host.interfaces) for name, host in hosts.items()}
         given = {host.name: (host, outside[host.name], hosts[host.name].reached_at) for host in fleet.hosts}
-        # A node of a swarm has its address for good. Other engines follow the inventory.
-        fixed = (h.name for h in fleet.hosts if fleet.in_swarm or not h.advertise)
+        fixed = (h.name for h in fleet.hosts if backend.keeps_addresses or not h.advertise)
         kept = {name: kept_address(hosts[name]) for name in fixed if name in fleet.tunnel.keeping}
         chosen, refused = choose_addresses(given, kept)
         # The others may reach a host at its router. It only has to know where its packets leave.
@@ -258,20 +257,23 @@ def underlay_addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], list[Re
         return {name: found[name] for name in hosts if name in found}, [
             refusal for refusal in refused if refusal.host and refusal.host not in leaving
         ]
-    engines = {name: host.engine for name, host in hosts.items()} if fleet.in_swarm else {}
     return choose_addresses(
         {host.name: (host, hosts[host.name].interfaces, hosts[host.name].reached_at) for host in fleet.hosts},
-        {n: hosts[n].advertised for n, e in engines.items() if isinstance(e, Engine) and e.member.active},
+        {
+            n: host.advertised
+            for n, host in hosts.items()
+            if backend.keeps_addresses and backend.carries(host)
+        },
     )
 
 
 def _needs_ipv4(facts: FleetFacts) -> Refused | None:
     """A refusal if hosts advertise IPv6 addresses, or would, where only IPv4 works."""
-    fleet = facts.fleet
-    if fleet.in_swarm and not fleet.tunnel:
+    fleet, ipv6 = facts.fleet, backend_of(facts.fleet).ipv6
+    if ipv6 and not fleet.tunnel:
         return None
     hosts = [(host, facts.hosts[host.name].interfaces, "") for host in fleet.hosts]
-    if fleet.in_swarm and any(is_ipv6(facts.hosts[name].advertised) for name in fleet.names):
+    if ipv6 and any(is_ipv6(facts.hosts[name].advertised) for name in fleet.names):
         return Refused(
             "the swarm knows its nodes by IPv6, and the encrypted tunnel carries only IPv4",
             hint="leave the tunnel out; the engines encrypt the overlay themselves with "
@@ -301,11 +303,5 @@ def _way_out(interfaces: Interfaces, family: str = IPV4) -> Advertise | None:
 
 
 def vxlan_port(facts: FleetFacts) -> int:
-    """The UDP port of VXLAN: the swarm's, the one that the inventory gives a new swarm, or 4789. Only
-    managers know the port of their swarm."""
-    if not facts.fleet.in_swarm:
-        return VXLAN_PORT
-    engines = (host.engine for host in facts.hosts.values())
-    members = (engine.member for engine in engines if isinstance(engine, Engine))
-    port = next((member.port or VXLAN_PORT for member in members if member.cluster or member.port), 0)
-    return port or facts.fleet.swarm.port
+    """The UDP port of VXLAN."""
+    return backend_of(facts.fleet).vxlan_port(facts)

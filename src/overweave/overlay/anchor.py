@@ -14,13 +14,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from overweave.backends.swarm.nodes import drained
 from overweave.core.model import ANCHOR_LABEL, OWN_LOG, SPEC_LABEL, Fleet, spec_digest
 from overweave.core.names import container_name, valid_name
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Container, Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import RemoveContainer, RunContainer
+
+from .backend import backend_of
 
 
 def name(fleet: Fleet, host: str) -> str:
@@ -59,7 +60,7 @@ def anchors(facts: FleetFacts, *, gone: bool, anew: bool) -> list[RemoveContaine
     """
     fleet = facts.fleet
     steps: list[RemoveContainer | RunContainer] = []
-    wanted, closed = spec(fleet), drained(facts)
+    wanted, closed = spec(fleet), backend_of(fleet).drained(facts)
     for host in fleet.names:
         old = () if gone else existing_anchors(fleet, facts.hosts[host].engine)
         if host in closed:

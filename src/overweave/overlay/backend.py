@@ -1,22 +1,171 @@
-"""What carries an overlay. Only a backend's own folder knows how."""
+"""What carries an overlay. Only a backend's own folder knows how; everybody else asks `backend_of`.
+
+A default is what fits a backend without the peculiarity that the method is about.
+"""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Collection, Mapping
 from importlib import import_module
+from ipaddress import IPv4Network
+from typing import TYPE_CHECKING
 
-from overweave.core.model import Fleet
+from overweave.core.errors import Refused
+from overweave.core.model import VXLAN_PORT, Batch, Fleet
+from overweave.core.protocols import Progress
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.steps import Plan
 
-from .backend_checks import Checks
+if TYPE_CHECKING:
+    from .addresses import Advertise
+    from .backend_checks import Checks
+    from .backend_removal import Removal
+    from .backend_status import Status
+    from .session import Session
+
+REGISTRY = "overweave.backends.registry"
+"""Imported by its name: the backends build on this package."""
 
 
 class Backend(ABC):
+    noun: str
+    """What messages call its control plane."""
+    scope: str
+    """The scope that engines show for its networks."""
+    attachable = False
+    """Containers join its networks only if these are created as attachable."""
+    unique_names = False
+    """A container's name can exist only once on a network."""
+    keeps_addresses = False
+    """A host keeps the address with which it joined, whatever the inventory says later."""
+    ipv6 = False
+    """Hosts may advertise IPv6 addresses."""
+    settle_seconds = 35.0
+    """How long engines may take to learn of each other's containers after a change."""
+
+    # The parts that most runs don't need, and so don't import.
+
     @property
     @abstractmethod
     def checks(self) -> Checks: ...
 
+    @property
+    @abstractmethod
+    def status(self) -> Status: ...
+
+    @property
+    @abstractmethod
+    def removal(self) -> Removal: ...
+
+    # Facts
+
+    def assign_roles(self, fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
+        """The fleet with the hosts marked that run the control plane."""
+        return fleet
+
+    def roles_after(self, fleet: Fleet, plan: Plan) -> Fleet:
+        """The fleet with the roles that a deployment's plan has given."""
+        return fleet
+
+    def gather(self, session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
+        """The facts of the hosts, with those of the control plane."""
+        return FleetFacts(session.fleet, hosts)
+
+    def gather_details(self, session: Session, facts: FleetFacts) -> FleetFacts:
+        """The facts with what only its checks in preflight need."""
+        return facts
+
+    # Topology. Pure.
+
+    @abstractmethod
+    def carries(self, host: HostFacts) -> bool:
+        """Whether a host's running engine takes part."""
+
+    def creates_networks(self, host: HostFacts) -> bool:
+        """Whether a host's engine can create and remove networks that span the hosts."""
+        return self.carries(host)
+
+    def images(self, fleet: Fleet) -> tuple[str, ...]:
+        """The images that its deployments bring to hosts, besides the probe's."""
+        return ()
+
+    def vxlan_port(self, facts: FleetFacts) -> int:
+        return VXLAN_PORT
+
+    def control_addresses(self, facts: FleetFacts) -> dict[str, Advertise]:
+        """The address of each host for the control plane."""
+        from .addresses import addresses
+
+        return addresses(facts)[0]
+
+    def routers(self, facts: FleetFacts, *, control: bool = False) -> dict[str, str]:
+        """Hosts that are known by the address of a router in front of them, with that address."""
+        return {}
+
+    def drained(self, facts: FleetFacts) -> dict[str, str]:
+        """Hosts that take no containers and have no part in the overlay, each with a word for why."""
+        return {}
+
+    def reserved_subnets(self, facts: FleetFacts) -> list[IPv4Network]:
+        """Ranges that it takes subnets from, and that no bridge may get."""
+        return []
+
+    # Refusals. Pure.
+
+    def refuse_containers(self, facts: FleetFacts, hosts: Collection[str]) -> list[Refused]:
+        """For each of these hosts where no container can start on the overlay."""
+        return []
+
+    def name_rule(self, network: str) -> str:
+        """The rule for the names of its networks, if this one breaks it; else ""."""
+        return ""
+
+    def refuse_version(self, version: str) -> list[Refused]:
+        """For a version of Docker that engines are to be upgraded to."""
+        return []
+
+    def network_users(self, facts: FleetFacts, network: str) -> list[Refused]:
+        """For what keeps a network in use besides the containers of the hosts."""
+        return []
+
+    def hides_networks(self, facts: FleetFacts) -> bool:
+        """Whether engines don't show their networks now, because the control plane does not answer."""
+        return False
+
+    def missing_network_hint(self, facts: FleetFacts) -> str:
+        """Another reason than its absence why the hosts don't list a network; "" for none."""
+        return ""
+
+    # Changes
+
+    @abstractmethod
+    def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
+        """What is missing; empty if nothing is. Pure."""
+
+    def gossip_to_join(self, facts: FleetFacts) -> dict[str, str]:
+        """The addresses at which an engine has to be told of the others after its restart."""
+        return {}
+
+    def write_proof(self, session: Session, value: bytes) -> None:
+        """Keep the fingerprint of a green proof; an empty one removes it."""
+        from .proof.noted import write_on_hosts
+
+        write_on_hosts(session, value)
+
+    def has_proof(self, session: Session, facts: FleetFacts, value: bytes) -> bool:
+        from .proof.noted import is_on_hosts
+
+        return is_on_hosts(session, value)
+
 
 def backend_of(fleet: Fleet) -> Backend:
-    # By name: the backends build on this package, so it can't import them.
-    backend: Backend = import_module("overweave.backends.registry").named(fleet.backend)
+    backend: Backend = import_module(REGISTRY).named(fleet.backend)
     return backend
+
+
+def with_backend(fleet: Fleet, hosts: Mapping[str, HostFacts], progress: Progress | None = None) -> Fleet:
+    """The fleet with the backend that ``auto`` stands for, and with its hosts' roles."""
+    chosen: Fleet = import_module(REGISTRY).chosen(fleet, hosts, progress)
+    return backend_of(chosen).assign_roles(chosen, hosts)

@@ -7,8 +7,6 @@ from collections.abc import Sequence
 from overweave.core.errors import OverweaveError
 from overweave.overlay.doctor import repair
 from overweave.overlay.proof.again import (
-    SETTLE_SECONDS,
-    SWARM_SETTLE_SECONDS,
     prove_until_settled,
 )
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
@@ -17,6 +15,7 @@ from overweave.overlay.proof.run import prove
 from overweave.remote.apply.world import World
 from overweave.remote.facts.fleet import FleetFacts
 
+from .backend import backend_of
 from .gather import gather_facts
 from .session import Session
 from .tunnel.move import unrouted
@@ -68,5 +67,5 @@ def proven(session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY) -
         lambda: repair.repair_entries(session, world(session)),
         clock=session.clock,
         progress=session.progress,
-        seconds=SWARM_SETTLE_SECONDS if session.fleet.in_swarm else SETTLE_SECONDS,
+        seconds=backend_of(session.fleet).settle_seconds,
     )

@@ -6,7 +6,6 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
 from functools import partial
 
-from overweave.backends.swarm import deploy as swarm
 from overweave.core.errors import OverweaveError, refuse
 from overweave.core.findings import Finding, Preflight, Severity
 from overweave.core.model import ALL_AT_ONCE, Batch
@@ -19,6 +18,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, ProvideImage
 
 from . import plan as overlay_plan
+from .backend import backend_of
 from .gather import gather_facts
 from .gather_details import gather_details
 from .images import missing_archives
@@ -79,7 +79,7 @@ def deploy(
             raise
         done.steps += applied.steps
         done.islands = done.islands or applied.islands
-        session.fleet = swarm.managed(session.fleet, plan)
+        session.fleet = backend_of(session.fleet).roles_after(session.fleet, plan)
         facts = gather_facts(session)
         # Without the survey, the next plan would guess at endpoints that the first one has measured.
         plan = make(replace(facts, survey=surveyed.survey, bottleneck=surveyed.bottleneck))

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import IPv4Interface
 
-from overweave.backends.swarm.endpoints import control_addresses, routers
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.known import subnets_of
@@ -13,6 +12,7 @@ from overweave.remote.facts.routing import Flow, Traffic
 from overweave.remote.facts.tunnel import INTERFACE
 
 from .addresses import Advertise, addresses, underlay_addresses, vxlan_port
+from .backend import backend_of
 
 GOSSIP = "tcp/7946"
 
@@ -20,7 +20,7 @@ GOSSIP = "tcp/7946"
 def flows(facts: FleetFacts) -> dict[str, list[Flow]]:
     """The flows whose routes are looked up, by host."""
     by_host = {name: list(_to_bridges(facts.hosts[name])) for name in facts.fleet.names}
-    data, control = addresses(facts)[0], control_addresses(facts)
+    data, control = addresses(facts)[0], backend_of(facts.fleet).control_addresses(facts)
     for traffic, own, port in (
         (Traffic.VXLAN, data, f"udp/{vxlan_port(facts)}"),
         (Traffic.CONTROL, control, GOSSIP),
@@ -43,7 +43,7 @@ def owners(facts: FleetFacts) -> dict[str, str]:
     """The host that each address of a flow belongs to."""
     known = (
         {name: advertise.address for name, advertise in underlay_addresses(facts)[0].items()},
-        _known_by(facts, control_addresses(facts), control=True),
+        _known_by(facts, backend_of(facts.fleet).control_addresses(facts), control=True),
         _known_by(facts, addresses(facts)[0], control=False),
     )
     return {address: name for by_name in known for name, address in by_name.items()}
@@ -59,7 +59,9 @@ def in_vpn(facts: FleetFacts) -> dict[str, str]:
 
 
 def _known_by(facts: FleetFacts, own: Mapping[str, Advertise], *, control: bool) -> dict[str, str]:
-    return {name: advertise.address for name, advertise in own.items()} | routers(facts, control=control)
+    return {name: advertise.address for name, advertise in own.items()} | backend_of(facts.fleet).routers(
+        facts, control=control
+    )
 
 
 def _has_plain_routes(facts: FleetFacts, name: str) -> bool:

@@ -14,6 +14,7 @@ from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.known import PRIVATE, SHARED, subnets_of
 
+from .backend import backend_of
 from .reachable import known
 
 ENGINES_POOL = IPv4Network("10.0.0.0/8")
@@ -97,8 +98,8 @@ def free_swarm_pool(facts: FleetFacts, overlays: Sequence[IPv4Network] = ()) -> 
 
 def free_bridge_subnet(facts: FleetFacts, also: Iterable[IPv4Network] = ()) -> IPv4Network | None:
     """A subnet for a bridge on any of the hosts; None if nothing is free. ``also``: subnets to avoid."""
-    pool = swarm_pool(facts) if facts.fleet.in_swarm else ""
-    return _choose(facts, PRIVATE, BRIDGE_PREFIXES, also=[*also, *([IPv4Network(pool)] if pool else [])])
+    reserved = backend_of(facts.fleet).reserved_subnets(facts)
+    return _choose(facts, PRIVATE, BRIDGE_PREFIXES, also=[*also, *reserved])
 
 
 def free_tunnel_subnet(facts: FleetFacts, length: int) -> IPv4Network | None:

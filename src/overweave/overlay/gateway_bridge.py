@@ -16,7 +16,6 @@ from ipaddress import IPv4Network
 from itertools import islice
 from typing import Any
 
-from overweave.backends.cluster_store.host import running
 from overweave.core.model import MTU_OPTION, Fleet
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
@@ -77,7 +76,7 @@ def spec(subnet: IPv4Network, mtu: int = 0) -> dict[str, Any]:
 
 def hosts_that_need_bridge(facts: FleetFacts) -> dict[str, str]:
     """Hosts whose engines must not create the bridge themselves, each with the reason."""
-    small = [name for name in facts.fleet.names if running(facts.hosts[name])] if _mtu(facts) else []
+    small = [name for name in facts.fleet.names if facts.hosts[name].running] if _mtu(facts) else []
     return {
         name: why
         for name, why in (

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
-from overweave.backends.cluster_store.lost_records import unrecorded_on
-from overweave.backends.swarm.endpoints import control_addresses, routers
-from overweave.core.errors import ConnectionProblem, NoWayToPorts
 from overweave.core.parallel import each, meanwhile
 from overweave.overlay.preflight.needed_ports import listens
 from overweave.overlay.preflight.path_quality import wanted_mtu
@@ -17,12 +14,9 @@ from overweave.remote.facts import machine
 from overweave.remote.facts.between import measure as pairs
 from overweave.remote.facts.between.paths import PairFacts
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.store import external, remembered
-from overweave.remote.facts.store import service as store_service
-from overweave.remote.facts.store.external import External
-from overweave.remote.facts.store.remembered import Remembered
 
 from .addresses import Advertise, addresses, vxlan_port
+from .backend import backend_of
 from .flows import flows, in_vpn
 from .session import Session
 from .tunnel.connections import connected, is_stale
@@ -38,18 +32,13 @@ def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
     """What preflight needs to know beyond `look`: the hosts' own state, and the paths between them."""
     session.progress("", "looking at what would break, on all hosts and between them")
     machines = meanwhile(partial(gather_machines, session, facts))
-    if not session.fleet.in_swarm:
-        facts = replace(facts, closed=_closed(session))
-    if session.fleet.store.external:
-        facts = replace(facts, external=_external(session, besides=facts.closed))
-    if session.fleet.agents and not session.fleet.store.in_engine:
-        facts = replace(facts, programs=_programs(session))
+    facts = backend_of(session.fleet).gather_details(session, facts)
     facts = replace(_with_paths(session, facts), machines=machines())
     if _vpn_is_silent(facts):
         session.progress("", "nothing arrives through the VPN: measuring again, after its next handshake")
         session.clock.pause(HANDSHAKE_SECONDS)
         facts = _with_paths(session, facts)
-    return replace(facts, remembered=remember(session, facts))
+    return facts
 
 
 def _vpn_is_silent(facts: FleetFacts) -> bool:
@@ -98,51 +87,11 @@ def measure_paths(session: Session, facts: FleetFacts, *, mtu: int) -> PairFacts
             vxlan=vxlan_port(facts),
             clock=session.clock,
             cancel=session.cancel,
-            routers={name: (address, 0) for name, address in routers(facts, control=control).items()},
+            routers={name: (address, 0) for name, address in backend.routers(facts, control=control).items()},
         )
 
-    data, control = addresses(facts)[0], control_addresses(facts)
+    backend = backend_of(facts.fleet)
+    data, control = addresses(facts)[0], backend.control_addresses(facts)
     if data == control:
         return between(data, ports=True)
     return between(data, ports=False).with_ports_of(between(control, ports=True, control=True))
-
-
-def remember(session: Session, facts: FleetFacts) -> dict[str, Remembered]:
-    """What hosts know about overlays without a record in the store. Hosts that know of none are left out."""
-    return each(
-        unrecorded_on(facts),
-        lambda name: remembered.gather_remembered(session.hosts[name], facts.hosts[name]),
-        cancel=session.cancel,
-    ).all()
-
-
-def _programs(session: Session) -> dict[str, str]:
-    names = session.fleet.agents
-    return each(names, lambda name: store_service.version(session.hosts[name]), cancel=session.cancel).all()
-
-
-def _closed(session: Session) -> dict[str, NoWayToPorts]:
-    """Hosts whose ports can't be reached. The store and the gossip answer there."""
-    closed = {}
-
-    def connect(name: str) -> None:
-        try:
-            session.hosts[name].stream("127.0.0.1", session.fleet.store.port).close()
-        except NoWayToPorts as e:
-            closed[name] = e
-        except ConnectionProblem:
-            # Nothing listens there yet.
-            session.hosts[name].check()
-
-    each(session.fleet.names, connect, cancel=session.cancel).all()
-    return closed
-
-
-def _external(session: Session, *, besides: Collection[str]) -> dict[str, External]:
-    return each(
-        [name for name in session.fleet.names if name not in besides],
-        lambda name: external.gather_external_store(
-            session.hosts[name], session.store(name), session.fleet.store
-        ),
-        cancel=session.cancel,
-    ).all()

@@ -15,6 +15,8 @@ from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import ProvideImage, RemoveFile, RemoveImage, Step
 
+from .backend import backend_of
+
 
 def provide_images(fleet: Fleet, host: HostFacts) -> list[ProvideImage]:
     """The images that a host needs and lacks; none while its engine is down."""
@@ -58,8 +60,7 @@ def forget_deployment(fleet: Fleet, host: HostFacts) -> list[Step]:
     # The images of a stopped engine can't be removed yet, and must not be forgotten.
     if host.before is None or (isinstance(host.engine, Engine) and not host.engine.running):
         return []
-    # In a swarm, no deployment has brought the store's image.
-    brought = (fleet.images.probe,) if fleet.in_swarm else (fleet.store.image, fleet.images.probe)
+    brought = (*backend_of(fleet).images(fleet), fleet.images.probe)
     note = RemoveFile(host.name, "the host is as it was", RECORD_PATH, with_folder=True)
     rejoin = [RemoveFile(host.name, "it does not join again", REJOIN)] if host.rejoining else []
     return [*remove_images(host, brought), *rejoin, note]

@@ -27,6 +27,7 @@ from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 from . import anchor
 from .addresses import addresses
+from .backend import backend_of
 
 LEFT_OVER = "a proof that was broken off left it"
 
@@ -45,7 +46,7 @@ def network_spec(facts: FleetFacts) -> dict[str, object]:
         "IPAM": {"Driver": "default", "Config": [{"Subnet": str(fleet.network.subnet)}]},
         "Options": options,
     }
-    return spec | {"Attachable": True} if fleet.in_swarm else spec
+    return spec | {"Attachable": True} if backend_of(fleet).attachable else spec
 
 
 def spec_of(network: NetworkFact) -> dict[str, Any]:
@@ -124,11 +125,11 @@ def underlay_mtu(network: NetworkFact, vteps: Iterable[str] = ()) -> int:
 def network_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
     """How a network differs from the wanted one, in words; empty if it doesn't."""
     fleet = facts.fleet
-    scope = "swarm" if fleet.in_swarm else "global"
+    scope = backend_of(fleet).scope
     if network.driver != "overlay" or network.scope != scope:
         return [f"driver {network.driver} and scope {network.scope}, wanted overlay and {scope}"]
     differences = []
-    if fleet.in_swarm and not network.attachable:
+    if backend_of(fleet).attachable and not network.attachable:
         differences.append("not attachable")
     wanted = str(fleet.network.subnet)
     if network.subnets != (wanted,):

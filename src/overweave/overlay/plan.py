@@ -5,12 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
-from overweave.backends.cluster_store import deploy as cluster_store
-from overweave.backends.cluster_store.host import running
-from overweave.backends.swarm import deploy as swarm
 from overweave.core.errors import Refused, refuse
 from overweave.core.findings import Finding, Severity, refusals
-from overweave.core.model import ALL_AT_ONCE, AUTO, IMAGES, SWARM, Batch
+from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.overlay.preflight.checks import findings
 from overweave.remote.facts import address_unit, boot_unit
 from overweave.remote.facts.fleet import FleetFacts
@@ -26,12 +23,12 @@ from overweave.remote.steps import (
 )
 
 from . import gateway_bridge
+from .backend import backend_of
 from .network import LEFT_OVER
 from .tunnel import move
 from .tunnel.phases import close_ports, install
 
 HINT = "run `fab deploy-overlay`, which updates the whole fleet and says what restarts; then try again"
-BACKENDS = dict.fromkeys((AUTO, *IMAGES), cluster_store.deployment) | {SWARM: swarm.deployment}
 
 
 def plan_deployment(
@@ -50,7 +47,7 @@ def plan_deployment(
     """
     problems = findings(facts, replace_network=replace_network) if known is None else known
     refuse(refusals(findings_about(problems, about) if about else problems))
-    overlay = BACKENDS[facts.fleet.backend](facts, batch=batch)
+    overlay = backend_of(facts.fleet).plan_deploy(facts, batch)
     plan = _in_tunnel(overlay, facts, batch)
     refuse(refusals_about(plan, about) if about else ())
     return _guard(gateway_bridge.make_bridge_first(plan, facts), facts)
@@ -60,7 +57,7 @@ def _in_tunnel(overlay: Plan, facts: FleetFacts, batch: Batch) -> Plan:
     """The plan of the overlay, with what its tunnel needs before and behind it."""
     if not move.is_outside(facts):
         parts = [install(facts), move.update_routes(facts), overlay, close_ports(facts)]
-    elif all(running(facts.hosts[name]) for name in facts.fleet.names):
+    elif all(facts.hosts[name].running for name in facts.fleet.names):
         parts = [overlay, install(facts), move.move_in(facts, batch)]
     else:
         # No move can be proven yet. The next plan has it, and needs to know how the hosts reach each other.

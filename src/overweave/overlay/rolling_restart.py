@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE
 from overweave.core.engine_versions import version as version_of
-from overweave.core.errors import Refused, UsageError, refuse
+from overweave.core.errors import UsageError, refuse
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -22,7 +21,7 @@ from overweave.remote.steps import (
     make_plan,
 )
 
-from .addresses import addresses
+from .backend import backend_of
 from .restarts import restart, upgrade
 from .session import Session
 
@@ -43,11 +42,7 @@ def make_rolling_upgrade(session: Session, facts: FleetFacts, command: str, vers
     fleet = session.fleet
     if not version_of(version):
         raise UsageError(f"--to {version}: this is not a version of Docker", hint="for example --to 20.10.24")
-    if not fleet.in_swarm and version_of(version) >= FIRST_WITHOUT_A_STORE:
-        raise Refused(
-            f"Docker {version} has no cluster store, and would not start with the flags for it",
-            hint="`fab runbook.leave-cluster-store` moves the fleet to a swarm first",
-        )
+    refuse(backend_of(fleet).refuse_version(version))
     outdated = [
         name
         for name in fleet.names
@@ -68,12 +63,7 @@ def _in_turn(
 ) -> list[Plan]:
     """One plan for each of these hosts. ``step`` makes the step for its engine."""
     fleet = facts.fleet
-    last = [host.name for host in fleet.hosts if host.manager] if fleet.in_swarm else fleet.servers
-    gossip = {}
-    if not fleet.in_swarm:
-        advertise, refused = addresses(facts)
-        refuse(refused)
-        gossip = {name: a.address for name, a in advertise.items()}
+    last, gossip = fleet.control_plane, backend_of(fleet).gossip_to_join(facts)
     plans = []
     for name in [*(name for name in fleet.names if name not in last), *last]:
         if name not in names:

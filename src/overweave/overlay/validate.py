@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-from overweave.backends.swarm.nodes import drained
 from overweave.core.errors import refuse
 from overweave.core.image_names import listed_name
 from overweave.core.parallel import each
@@ -19,6 +18,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, ProvideImage, Stage, make_plan
 
 from . import gateway_bridge
+from .backend import backend_of
 from .changes import world
 from .doctor.lower_layers import causes_first, explain_hanging
 from .gather import gather_facts
@@ -39,7 +39,9 @@ def validate(session: Session, choice: Choice) -> Matrix:
     facts = gather_facts(session)
     with causes_first(session, facts):
         refuse_without_network(session, facts, choice)
-    new = choice.fresh or len(stands(facts) | drained(facts)) < len(session.fleet.names)
+    new = choice.fresh or len(stands(facts) | backend_of(facts.fleet).drained(facts)) < len(
+        session.fleet.names
+    )
     if bridges := gateway_bridge.make_bridge_first(Plan(), facts, session.fleet.names if new else ()):
         apply(bridges, world(session))
     with probing(session, facts, new=new):

@@ -20,6 +20,7 @@ from overweave.core.errors import (
 )
 from overweave.core.not_asked import NotAsked, all_needed, unanswered, unreached, were_not_asked
 from overweave.core.parallel import Cancel, each
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.status import summarize
 
 GONE = ConnectionProblem("no answer", hint="is the host up?", host="host2")

@@ -8,8 +8,9 @@ import pytest
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import begun, deployed
 
-from overweave.backends.choice import abilities, choose_backend, no_store, settle_backend
+from overweave.backends.choice import abilities, choose_backend, no_store
 from overweave.inventory.load import parse_fleet
+from overweave.overlay.backend import with_backend
 
 
 def site(count=3, /, changes=None, **inventory):
@@ -63,7 +64,7 @@ def undecided(machines):
 def test_a_store_in_etcd_is_taken_where_all_can_have_that_and_not_all_one_in_consul(changes, expected):
     machines = undecided(site(3, changes))
     assert choose_backend(wanted(machines), facts(machines)) == expected
-    fleet = settle_backend(wanted(machines), facts(machines))
+    fleet = with_backend(wanted(machines), facts(machines))
     assert fleet.backend == expected[0]
     if fleet.backend == "etcd":
         its = fleet.store
@@ -141,21 +142,21 @@ def test_why_an_engine_can_have_no_store_in_consul(changes, why):
 @pytest.mark.parametrize("asked", ["consul", "swarm"])
 def test_what_was_asked_for_is_not_chosen_anew(asked):
     machines = site(changes={"host1": MEMBER, "host2": NEW}, backend=asked, store={})
-    assert settle_backend(wanted(machines), facts(machines)).backend == asked
+    assert with_backend(wanted(machines), facts(machines)).backend == asked
 
 
 def test_auto_becomes_a_backend_and_its_hosts_are_marked():
     machines = site()
-    found = settle_backend(wanted(machines), facts(machines))
+    found = with_backend(wanted(machines), facts(machines))
     assert (found.backend, found.servers, found.managers) == ("consul", ("host1", "host2", "host3"), ())
     machines = site(changes={"host2": NEW})
-    found = settle_backend(wanted(machines), facts(machines))
+    found = with_backend(wanted(machines), facts(machines))
     assert (found.backend, found.servers) == ("swarm", ())
     assert found.managers == ("host1", "host2", "host3")
 
 
 def managers(machines):
-    return settle_backend(wanted(machines), facts(machines)).managers
+    return with_backend(wanted(machines), facts(machines)).managers
 
 
 SWARM = {"backend": "swarm", "store": {}}
@@ -200,18 +201,16 @@ def test_a_swarm_that_has_more_managers_than_wanted_keeps_the_first_of_them():
 def test_members_of_a_swarm_whose_managers_are_others_get_no_manager():
     """Preflight says whom to name."""
     machines = site(3, changes={"host2": MEMBER}, **SWARM)
-    assert [
-        host.name for host in settle_backend(wanted(machines), facts(machines)).hosts if host.manager
-    ] == []
+    assert [host.name for host in with_backend(wanted(machines), facts(machines)).hosts if host.manager] == []
 
 
 def test_a_manager_whose_engine_was_down_at_the_first_look_is_one_at_the_second():
     """What a session has settled is what it settles again."""
     machines = deployed(inventory_of(4, **SWARM))
     machines.boxes["host2"].running = False
-    first = settle_backend(wanted(machines), facts(machines))
+    first = with_backend(wanted(machines), facts(machines))
     machines.boxes["host2"].running = True
-    assert settle_backend(first, facts(machines)).managers == ("host1", "host2", "host3")
+    assert with_backend(first, facts(machines)).managers == ("host1", "host2", "host3")
 
 
 def test_what_each_host_can_carry():

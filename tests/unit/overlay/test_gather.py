@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 from tests.unit.sessions import Fleet
 
+from overweave.backends.cluster_store.gather import gather_for_consul, gather_for_store
 from overweave.core.errors import EngineError, Refused
-from overweave.overlay.gather import SETTLING_SECONDS, gather_facts, gather_for_consul, gather_for_store
+from overweave.overlay.gather import SETTLING_SECONDS, gather_facts
 
 NO_STORE = (
     "these hosts are in a swarm, which has no store\n"

@@ -1,14 +1,104 @@
-"""The backend."""
+"""A cluster store in Consul or etcd, for engines up to Docker 20.10."""
 
 from __future__ import annotations
 
-from overweave.overlay.backend import Backend
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import cached_property
+from typing import TYPE_CHECKING
 
-from .checks import ClusterStoreChecks
+from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE
+from overweave.core.engine_versions import version as version_of
+from overweave.core.errors import Refused, refuse
+from overweave.core.model import IMAGES, Batch, Fleet
+from overweave.overlay.addresses import addresses
+from overweave.overlay.backend import Backend
+from overweave.overlay.session import Session
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.steps import Plan
+
+from . import deploy, gather, placement
+
+if TYPE_CHECKING:
+    from overweave.overlay.backend_checks import Checks
+    from overweave.overlay.backend_removal import Removal
+    from overweave.overlay.backend_status import Status
+
+
+PROVEN = "overweave/proven/"
+"""Store keys under which a proof is recorded, by network."""
 
 
 class ClusterStoreBackend(Backend):
-    checks = ClusterStoreChecks()
+    noun, scope = "store", "global"
+    unique_names = True
+
+    @cached_property
+    def checks(self) -> Checks:
+        from .checks import ClusterStoreChecks
+
+        return ClusterStoreChecks()
+
+    @cached_property
+    def status(self) -> Status:
+        from .status import ClusterStatus
+
+        return ClusterStatus()
+
+    @cached_property
+    def removal(self) -> Removal:
+        from .removal import ClusterRemoval
+
+        return ClusterRemoval()
+
+    def assign_roles(self, fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
+        if fleet.backend in IMAGES:
+            fleet = replace(fleet, store=fleet.store.of_kind(fleet.backend))
+        return placement.mark_servers(fleet, hosts)
+
+    def gather(self, session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
+        return gather.gather(session, hosts)
+
+    def gather_details(self, session: Session, facts: FleetFacts) -> FleetFacts:
+        return gather.gather_details(session, facts)
+
+    def carries(self, host: HostFacts) -> bool:
+        return host.uses_store
+
+    def creates_networks(self, host: HostFacts) -> bool:
+        return bool(host.advertised)
+
+    def images(self, fleet: Fleet) -> tuple[str, ...]:
+        return (fleet.store.image,)
+
+    def refuse_version(self, version: str) -> list[Refused]:
+        if version_of(version) < FIRST_WITHOUT_A_STORE:
+            return []
+        what = f"Docker {version} has no cluster store, and would not start with the flags for it"
+        return [Refused(what, hint="`fab runbook.leave-cluster-store` moves the fleet to a swarm first")]
+
+    def hides_networks(self, facts: FleetFacts) -> bool:
+        silent = facts.store is None or not facts.store.leader
+        return silent and any(host.uses_store for host in facts.hosts.values())
+
+    def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
+        return deploy.deployment(facts, batch=batch)
+
+    def gossip_to_join(self, facts: FleetFacts) -> dict[str, str]:
+        advertise, refused = addresses(facts)
+        refuse(refused)
+        return {name: own.address for name, own in advertise.items()}
+
+    def write_proof(self, session: Session, value: bytes) -> None:
+        # We write nothing of our own into a store that somebody else runs.
+        if session.running_on and not session.fleet.store.external:
+            session.keys().put(PROVEN + session.fleet.network.name, value)
+
+    def has_proof(self, session: Session, facts: FleetFacts, value: bytes) -> bool:
+        if facts.store is None or not facts.store.leader:
+            return False
+        return session.keys().get(PROVEN + session.fleet.network.name) == value
 
 
 BACKEND = ClusterStoreBackend()

@@ -20,6 +20,7 @@ from overweave.overlay.doctor.forwarding import NOBODYS
 from overweave.overlay.doctor.places import Places, find
 from overweave.overlay.doctor.plan import plan_repair
 from overweave.overlay.images import forget_deployment
+from overweave.overlay.leaving import WHY, users_on_overlays
 from overweave.overlay.network import users_containers
 from overweave.overlay.phases import make_plan_of
 from overweave.remote.facts.attachments import Attachment
@@ -49,12 +50,10 @@ from overweave.remote.steps import (
 from overweave.remote.stores import consul
 
 from . import deploy as cluster_store
-from .obstacles import users_on_overlays
 from .placement import mark_servers
 from .remaining import endpoints_at, without_engine, without_host
 from .teardown import restore_host
 
-WHY = "the host leaves"
 ID = re.compile("[0-9a-f]{64}")
 MAC = re.compile("[0-9a-f]{2}(:[0-9a-f]{2}){5}")
 

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from overweave.core.errors import Refused
 from overweave.core.findings import refusals as as_errors
-from overweave.core.model import PROBE_LABEL, SPEC_LABEL, Fleet
-from overweave.overlay import dead_engine
+from overweave.core.model import Fleet
 from overweave.overlay import plan as overlay_plan
-from overweave.remote.facts.attachments import Attachment
+from overweave.overlay.leaving import engine_down, on_overlays, users_on_overlays
 from overweave.remote.facts.engine import Engine
-from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import (
     CreateNetwork,
@@ -25,29 +21,6 @@ from overweave.remote.stores import consul, etcd
 from . import agent as store_agent
 from .placement import servers_known_to
 from .preflight import store
-
-
-def users_on_overlays(live: Live, name: str) -> tuple[Attachment, ...]:
-    """The users' containers on a host's overlays, running or stopped."""
-    networks = live.records.networks if live.records else {}
-    names = {network.name for network in networks.values()}
-    engine = live.facts.hosts[name].engine
-    ours = {
-        c.name
-        for c in (engine.containers if isinstance(engine, Engine) else ())
-        if {PROBE_LABEL, SPEC_LABEL} & c.labels.keys()
-    }
-    return tuple(
-        a
-        for a in live.hosts[name].attachments or ()
-        # A container that was never started does not know its network's id yet.
-        if (a.network in networks or (not a.network and a.network_name in names)) and a.container not in ours
-    )
-
-
-def on_overlays(users: Iterable[Attachment]) -> str:
-    """For messages: which container is on which overlay."""
-    return some(f"{a.container} ({a.network_name}{'' if a.running else ', stopped'})" for a in users)
 
 
 def carries_server(live: Live, name: str) -> bool:
@@ -84,17 +57,6 @@ def obstacles(live: Live, name: str, address: str, *, disconnect: bool) -> list[
             )
         ]
     return []
-
-
-def engine_down(facts: FleetFacts, name: str) -> Refused:
-    engine = facts.hosts[name].engine
-    reason = engine.reason if isinstance(engine, Engine) else engine.why
-    start = dead_engine.remedy(facts, name, then="run this again") or "start it: `systemctl start docker`"
-    return Refused(
-        f"the engine is down, so it can't leave the overlay: {reason}",
-        host=name,
-        hint=f"{start}; if the host is gone for good, power it off and add --dead",
-    )
 
 
 def unnamed_engines(live: Live, name: str, address: str) -> list[Refused]:

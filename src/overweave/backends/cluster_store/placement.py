@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 
-from overweave.core.model import CONSUL, ETCD, Fleet, Host
+from overweave.core.model import CONSUL, ETCD, Fleet
+from overweave.overlay.roles import default_servers, spread
 from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.stores import consul, etcd
-
-MANY_HOSTS = 10
-"""A fleet of this size gets five servers, and two of them may fail at once."""
 
 
 def servers_known_to(host: HostFacts) -> tuple[str, ...]:
@@ -63,24 +60,3 @@ def _servers_now(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> list[str]:
             return servers
     # In a migration to a swarm no engine has the flags any more, but the servers' own files are still there.
     return [] if known else [name for name in fleet.names if consul.is_server(hosts[name].store_config)]
-
-
-def default_servers(hosts: int) -> int:
-    """How many servers a fleet of this size gets. Two would be worse than one, because both would have to
-    run."""
-    if hosts < 3:
-        return 1
-    return 3 if hosts < MANY_HOSTS else 5
-
-
-def spread(hosts: Sequence[Host], chosen: Collection[str], count: int) -> list[str]:
-    """``count`` more hosts in their order, each from the zone with the fewest so far."""
-    added: list[str] = []
-    zones = Counter(host.zone or host.name for host in hosts if host.name in chosen)
-    left = [host for host in hosts if host.name not in chosen]
-    while left and len(added) < count:
-        best = min(left, key=lambda host: zones[host.zone or host.name])
-        left.remove(best)
-        added.append(best.name)
-        zones[best.zone or best.name] += 1
-    return added

@@ -8,7 +8,6 @@ from dataclasses import replace
 from overweave.core.errors import StoreError
 from overweave.core.parallel import each
 from overweave.overlay.addresses import ENGINE_PORT
-from overweave.overlay.gather import gather_for_store
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.store import consul as store_facts
@@ -16,6 +15,7 @@ from overweave.remote.facts.store import etcd as etcd_facts
 from overweave.remote.facts.store import records as store_records
 from overweave.remote.facts.store.consul import Agent, Member
 
+from .gather import gather_for_store
 from .host import uses_store
 from .store_status import ConsulAnswers, EtcdAnswers, StoreState, summarize, summarize_etcd
 

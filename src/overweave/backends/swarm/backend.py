@@ -1,14 +1,103 @@
-"""The backend."""
+"""The engines' own Swarm mode."""
 
 from __future__ import annotations
 
-from overweave.overlay.backend import Backend
+from collections.abc import Collection, Mapping
+from functools import cached_property
+from ipaddress import IPv4Network
+from typing import TYPE_CHECKING
 
-from .checks import SwarmChecks
+from overweave.core.errors import Refused
+from overweave.core.model import VXLAN_PORT, Batch, Fleet
+from overweave.core.names import SWARM_NAMES, fits_swarm
+from overweave.overlay.addresses import Advertise
+from overweave.overlay.backend import Backend
+from overweave.overlay.free_subnets import swarm_pool
+from overweave.overlay.proof.again import SWARM_SETTLE_SECONDS
+from overweave.overlay.session import Session
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.steps import Plan
+
+from . import deploy, endpoints, gather, managers, nodes, occupied
+from .preflight import swarm_nodes
+
+if TYPE_CHECKING:
+    from overweave.overlay.backend_checks import Checks
+    from overweave.overlay.backend_removal import Removal
+    from overweave.overlay.backend_status import Status
 
 
 class SwarmBackend(Backend):
-    checks = SwarmChecks()
+    noun = scope = "swarm"
+    attachable = keeps_addresses = ipv6 = True
+    settle_seconds = SWARM_SETTLE_SECONDS
+
+    @cached_property
+    def checks(self) -> Checks:
+        from .checks import SwarmChecks
+
+        return SwarmChecks()
+
+    @cached_property
+    def status(self) -> Status:
+        from .status import SwarmStatus
+
+        return SwarmStatus()
+
+    @cached_property
+    def removal(self) -> Removal:
+        from .removal import SwarmRemoval
+
+        return SwarmRemoval()
+
+    def assign_roles(self, fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
+        return managers.mark_managers(fleet, hosts)
+
+    def roles_after(self, fleet: Fleet, plan: Plan) -> Fleet:
+        return deploy.managed(fleet, plan)
+
+    def gather(self, session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
+        return gather.gather(session, hosts)
+
+    def carries(self, host: HostFacts) -> bool:
+        return host.member.active
+
+    def creates_networks(self, host: HostFacts) -> bool:
+        return host.member.active and host.member.manager
+
+    def vxlan_port(self, facts: FleetFacts) -> int:
+        """Only managers know the port of their swarm. A new swarm gets the inventory's."""
+        members = (host.member for host in facts.hosts.values())
+        port = next((member.port or VXLAN_PORT for member in members if member.cluster or member.port), 0)
+        return port or facts.fleet.swarm.port
+
+    def control_addresses(self, facts: FleetFacts) -> dict[str, Advertise]:
+        return endpoints.control_addresses(facts)
+
+    def routers(self, facts: FleetFacts, *, control: bool = False) -> dict[str, str]:
+        return endpoints.routers(facts, control=control)
+
+    def drained(self, facts: FleetFacts) -> dict[str, str]:
+        return nodes.drained(facts)
+
+    def reserved_subnets(self, facts: FleetFacts) -> list[IPv4Network]:
+        return [IPv4Network(pool)] if (pool := swarm_pool(facts)) else []
+
+    def refuse_containers(self, facts: FleetFacts, hosts: Collection[str]) -> list[Refused]:
+        return swarm_nodes.refused(facts, hosts)
+
+    def name_rule(self, network: str) -> str:
+        return "" if fits_swarm(network) else SWARM_NAMES
+
+    def network_users(self, facts: FleetFacts, network: str) -> list[Refused]:
+        return occupied.by_swarm(facts, network)
+
+    def missing_network_hint(self, facts: FleetFacts) -> str:
+        return "" if facts.swarm else "name a manager with -H, too: a worker lists only networks that it uses"
+
+    def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
+        return deploy.deployment(facts)
 
 
 BACKEND = SwarmBackend()

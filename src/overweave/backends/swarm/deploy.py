@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from overweave.core.model import ALL_AT_ONCE, Batch, Fleet
+from overweave.core.model import Fleet
 from overweave.overlay.phases import make_plan_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import JoinSwarm, Plan
@@ -33,8 +33,8 @@ PHASES_WHILE_ENGINES_ARE_DOWN = (phases.start_engines,)
 """The other phases are planned when all engines run."""
 
 
-def deployment(facts: FleetFacts, *, batch: Batch = ALL_AT_ONCE) -> Plan:
-    """The plan of what is missing. ``batch`` is for cluster stores: no engine restarts here."""
+def deployment(facts: FleetFacts) -> Plan:
+    """The plan of what is missing."""
     return start_engines(facts) or make_plan_of(PHASES, phases.Deployment(facts))
 
 

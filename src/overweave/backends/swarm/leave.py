@@ -5,12 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import cached_property
 
-from overweave.backends.cluster_store.leave import WHY
-from overweave.backends.cluster_store.obstacles import engine_down, on_overlays, users_on_overlays
 from overweave.core.errors import Refused
 from overweave.core.model import ANCHOR_LABEL, PROBE_LABEL
 from overweave.overlay import address_unit, boot_unit
 from overweave.overlay.images import forget_deployment
+from overweave.overlay.leaving import WHY, engine_down, on_overlays, users_on_overlays
 from overweave.overlay.network import remove_gateway_bridge
 from overweave.overlay.occupied import TASK
 from overweave.overlay.phases import make_plan_of

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from overweave.backends.cluster_store.placement import default_servers
 from overweave.core.errors import UsageError, refuse
 from overweave.core.findings import Finding, error, refusals, warning
 from overweave.core.model import Fleet
 from overweave.overlay import changes, restarts
 from overweave.overlay.answering import answering
-from overweave.overlay.gather import gather_facts, gather_for_swarm
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.network import users_containers
 from overweave.overlay.proof.matrix import Matrix
+from overweave.overlay.roles import default_servers
 from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.engine import Engine
@@ -23,6 +23,7 @@ from overweave.remote.facts.swarm.nodes import REACHABLE, READY, Member, SwarmFa
 from overweave.remote.steps import PassGate, Plan, Stage, Step, TakeOverSwarm, make_plan
 
 from .endpoints import manager_ports
+from .gather import gather_for_swarm
 from .phases import remove_node
 
 

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from dataclasses import replace
+
 from overweave.core.command import Secret
 from overweave.core.errors import Refused
+from overweave.core.model import Fleet
+from overweave.overlay.roles import default_servers, spread
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import LOCKED, SwarmFacts
 from overweave.remote.steps import (
     Plan,
@@ -94,3 +100,21 @@ def manager_of(facts: FleetFacts) -> tuple[str, SwarmFacts]:
 def running_engine(facts: FleetFacts, name: str) -> Engine | None:
     engine = facts.hosts[name].engine
     return engine if isinstance(engine, Engine) and engine.running else None
+
+
+def mark_managers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
+    """Mark the managers: those of the inventory, else the managers now. Others are added only if the
+    inventory wants more, or if there is no swarm yet."""
+    chosen = [host.name for host in fleet.hosts if host.manager]
+    wanted = fleet.swarm.managers
+    if not chosen:
+        engines = {n: e for n in fleet.names if isinstance(e := hosts[n].engine, Engine)}
+        if not all(engine.running for engine in engines.values()):
+            return fleet  # An engine that is down may be a manager: we see that when it runs.
+        members = {name: engine.member for name, engine in engines.items()}
+        chosen = [n for n, member in members.items() if member.manager]
+        has_swarm = any(member.there for member in members.values())
+        wanted = wanted or (len(chosen) if has_swarm else default_servers(len(fleet.hosts)))
+        chosen = chosen[:wanted] if fleet.swarm.managers else chosen
+    chosen += spread(fleet.hosts, chosen, (wanted or 0) - len(chosen))
+    return replace(fleet, hosts=tuple(replace(h, manager=h.name in chosen) for h in fleet.hosts))

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from overweave.core.errors import Refused
 from overweave.core.model import PROBE_LABEL, SPEC_LABEL
-from overweave.overlay.occupied import TASK, dead
+from overweave.overlay.occupied import TASK
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -16,6 +16,7 @@ from overweave.remote.steps import some
 
 from . import nodes as swarm_nodes
 from .nodes import member_of
+from .occupied import dead
 
 
 def refusals(facts: FleetFacts) -> list[Refused]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from overweave.backends.cluster_store.placement import spread
+from overweave.overlay.roles import spread
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import Node
 from overweave.remote.steps import ChangeRole, Plan

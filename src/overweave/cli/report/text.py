@@ -231,7 +231,7 @@ def state(result: State) -> RenderableType:
         "advertises",
         "registered",
         "sees",
-        "swarm" if result.in_swarm else "store",
+        result.words.noun,
         *(["tunnel"] if any(host.tunnel for host in result.hosts) else []),
     ):
         table.add_column(column)
@@ -250,11 +250,11 @@ def state(result: State) -> RenderableType:
         table,
         *more(len(left), f"hosts, {sum(map(result.is_well, left))} of them well"),
     ]
-    parts.append(Text(result.store if result.in_swarm else f"store: {result.store}"))
+    parts.append(Text(result.words.label + result.store))
     whole = len(result.islands) == 1 and all(h.sees == len(result.hosts) - 1 for h in result.hosts)
     if whole:
         parts.append(Text("gossip: whole"))
-    elif not result.in_swarm:
+    elif result.words.gossip:
         parts.append(
             Text("gossip: " + (listed([named(i) for i in result.islands], " | ") or "none"), style="red")
         )

@@ -26,9 +26,7 @@ def verdict(state: State, missing: NotAsked) -> str:
     if not state.deployed:
         return "not deployed: `fab deploy-overlay` makes an overlay"
     if state.led_elsewhere:
-        return (
-            f"unknown: none of these hosts {'is a manager' if state.in_swarm else 'has the store'}; name one"
-        )
+        return f"unknown: none of these hosts {state.words.runs_it}; name one"
     hosts = f"{len(state.hosts)} host{'s' * (len(state.hosts) > 1)}"
     others = f"; not in the inventory: {len(state.unlisted)} more" if state.unlisted else ""
     if not state.healthy:

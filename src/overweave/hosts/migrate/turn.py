@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 
-from overweave.backends import choice as backend
 from overweave.backends.swarm.nodes import member_of
 from overweave.core.model import SWARM, Fleet
 from overweave.overlay.addresses import Advertise, addresses
+from overweave.overlay.backend import with_backend
 from overweave.overlay.network import users_containers
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
@@ -103,7 +103,7 @@ class Site:
         known = next((host.note for host in self.state.values() if host.note), None)
         unit = self.host(name).unit
         networks = {overlay.name: overlay for host in self.state.values() for overlay in host.networks}
-        wanted = backend.settle_backend(replace(self.fleet, backend=SWARM), self.facts.hosts)
+        wanted = with_backend(replace(self.fleet, backend=SWARM), self.facts.hosts)
         return MoveNote(
             networks=known.networks if known else networks,
             containers=dict(self.state[name].containers),

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from overweave.core.declared_networks import LABEL, Joining, WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.model import Fleet
+from overweave.overlay.backend import backend_of
 from overweave.remote.facts.containers import ContainerFact
 from overweave.remote.facts.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
@@ -104,16 +105,9 @@ def _hosts_to_change(
 
 def _overlay_makers(facts: FleetFacts) -> list[str]:
     """Hosts whose engines can make an overlay: those of the cluster store, or the swarm's managers."""
-
-    def can(host: str) -> bool:
-        engine = facts.hosts[host].engine
-        if not isinstance(engine, Engine):
-            return False
-        if facts.fleet.in_swarm:
-            return engine.member.active and engine.member.manager
-        return bool(facts.hosts[host].advertised)
-
-    return [host for host in facts.fleet.names if can(host)]
+    can = backend_of(facts.fleet).creates_networks
+    hosts = (facts.hosts[name] for name in facts.fleet.names)
+    return [host.name for host in hosts if isinstance(host.engine, Engine) and can(host)]
 
 
 def _change_on_host(
@@ -158,7 +152,7 @@ def _refuse_drift(drift: Drift) -> Refused:
 
 def _refuse_equal_names(network: WantedNetwork, fleet: Fleet) -> Iterator[Refused]:
     """On an overlay of a cluster store, a container name can exist only once."""
-    if not network.everywhere or fleet.in_swarm:
+    if not network.everywhere or not backend_of(fleet).unique_names:
         return
     first_host: dict[str, str] = {}
     for joining in network.containers:

@@ -7,8 +7,8 @@ from dataclasses import dataclass, replace
 
 from overweave.core.declared_networks import Joining, WantedNetwork
 from overweave.core.errors import Refused
+from overweave.overlay.backend import backend_of
 from overweave.overlay.network import remove_left_over_probes
-from overweave.overlay.occupied import by_swarm
 from overweave.remote.facts.declared_networks import CONNECTED, note
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -79,7 +79,11 @@ def complete(
             *networks.refused,
             *(refusal for changes in connections.values() for refusal in changes.refused),
             # A swarm keeps a network for its services, and for hosts that are off.
-            *(refusal for step in networks.remove.values() for refusal in by_swarm(facts, step.name)),
+            *(
+                refusal
+                for step in networks.remove.values()
+                for refusal in backend_of(facts.fleet).network_users(facts, step.name)
+            ),
         ),
         tuple(joining for changes in connections.values() for joining in changes.waiting),
     )

@@ -11,7 +11,7 @@ from ipaddress import IPv4Network
 
 from overweave.core.declared_networks import BRIDGE, MACVLAN, ON_PARENT, WantedNetwork
 from overweave.core.findings import Finding, error, warning
-from overweave.core.names import SWARM_NAMES, fits_swarm
+from overweave.overlay.backend import backend_of
 from overweave.overlay.free_subnets import free_bridge_subnet
 from overweave.overlay.preflight import advisories
 from overweave.overlay.reachable import common
@@ -50,12 +50,12 @@ def findings(facts: FleetFacts, parents: Mapping[str, Parents]) -> list[Finding]
             for host in hosts:
                 all_findings += _routes(network, host, facts)
                 all_findings += _hidden_peers(network, host, of_all, facts)
-        elif facts.fleet.in_swarm and not fits_swarm(network.name):
+        elif rule := backend_of(facts.fleet).name_rule(network.name):
             all_findings.append(
                 error(
                     "networks.name",
-                    f"a swarm can't have a network called {network.name}",
-                    matters=SWARM_NAMES,
+                    f"a {backend_of(facts.fleet).noun} can't have a network called {network.name}",
+                    matters=rule,
                     fix="give it another name in the inventory",
                 )
             )

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
-from overweave.backends.swarm.preflight import swarm_nodes
 from overweave.core.declared_networks import ON_PARENT, WantedNetwork
 from overweave.core.errors import OverweaveError, Refused, UsageError, refuse
 from overweave.core.findings import Finding, Severity, refusals
@@ -13,6 +12,7 @@ from overweave.core.model import Fleet
 from overweave.core.parallel import each
 from overweave.overlay import changes
 from overweave.overlay import validate as overlay_validate
+from overweave.overlay.backend import backend_of
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import Matrix
@@ -97,7 +97,9 @@ def _refuse_closed_nodes(facts: FleetFacts, plan: Plan) -> list[Refused]:
     fleet = facts.fleet
     created = {step.name for step in plan.steps if isinstance(step, CreateNetwork)}
     proven = [network for network in fleet.networks or () if network.name in created and network.everywhere]
-    refused = swarm_nodes.refused(facts, fleet.names) if proven and len(fleet.names) > 1 else []
+    refused = (
+        backend_of(fleet).refuse_containers(facts, fleet.names) if proven and len(fleet.names) > 1 else []
+    )
     return refused if len(fleet.names) - len(refused) < 2 else []
 
 

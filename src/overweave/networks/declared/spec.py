@@ -10,6 +10,7 @@ from overweave.core.declared_networks import DEFAULT_MODES, LABEL, ON_PARENT, Su
 from overweave.core.model import ENCRYPTED, MTU_OPTION, VNIS_OPTION, Fleet
 from overweave.core.printable import visible
 from overweave.inventory.yaml_types import typed_text
+from overweave.overlay.backend import backend_of
 from overweave.overlay.network import overlay_options
 from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
@@ -46,7 +47,7 @@ class Difference:
 def scope_of(network: WantedNetwork, fleet: Fleet) -> str:
     if not network.everywhere:
         return "local"
-    return "swarm" if fleet.in_swarm else "global"
+    return backend_of(fleet).scope
 
 
 def body(network: WantedNetwork, host: str, facts: FleetFacts) -> dict[str, Any]:
@@ -61,7 +62,8 @@ def body(network: WantedNetwork, host: str, facts: FleetFacts) -> dict[str, Any]
         "Labels": {**network.labels, LABEL: network.name},
     }
     # With a cluster store, an engine refuses this key as a swarm's. Containers can join its overlays anyway.
-    return spec | {"Attachable": network.attachable} if network.everywhere and facts.fleet.in_swarm else spec
+    has_key = network.everywhere and backend_of(facts.fleet).attachable
+    return spec | {"Attachable": network.attachable} if has_key else spec
 
 
 def _config(subnet: Subnet, host: str) -> dict[str, Any]:

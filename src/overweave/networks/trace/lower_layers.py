@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from overweave.backends.choice import settle_backend
 from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Outage
 from overweave.core.parallel import each
+from overweave.overlay.backend import with_backend
 from overweave.overlay.doctor.lower_layers import HANGS, dead_paths, outages
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.layers import cause_of
@@ -58,7 +58,7 @@ def _gather(session: Session) -> FleetFacts:
     hosts = each(names, lambda name: gather_host(session.hosts[name], HANGS), cancel=session.cancel).all()
     if not any(isinstance(host.unit, Unit) and host.unit.uses_store for host in hosts.values()):
         return session.look(lambda: gather_facts(session))
-    session.fleet = settle_tunnel(settle_backend(session.fleet, hosts), hosts)
+    session.fleet = settle_tunnel(with_backend(session.fleet, hosts), hosts)
     return FleetFacts(session.fleet, hosts)
 
 

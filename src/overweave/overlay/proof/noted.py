@@ -7,15 +7,14 @@ import json
 
 from overweave.core.command import change_script, query_script
 from overweave.core.parallel import each
+from overweave.overlay.backend import backend_of
 from overweave.overlay.session import Session
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 
-PROVEN = "overweave/proven/"
-"""Store keys under which a proof is noted, by network."""
 NOTES = "/var/lib/overweave/proven"
-"""The same on each host of a swarm, which has no store: a folder with a file for each network."""
+"""Where hosts keep the fingerprints of proofs, unless their backend does: a file for each network."""
 NOTE = """\
 if [ "$3" ]; then mkdir -p "$1" && printf %s "$3" > "$1/$2"; else rm -f "$1/$2"; rmdir "$1" 2> /dev/null; fi
 true
@@ -35,32 +34,28 @@ def fingerprint(session: Session, facts: FleetFacts) -> str:
     return hashlib.sha256(json.dumps(sorted(states)).encode()).hexdigest()
 
 
-def write_note(session: Session, value: bytes) -> None:
-    if session.fleet.in_swarm:
-        change = change_script(NOTE, NOTES, session.fleet.network.name, value.decode())
-        each(session.fleet.names, lambda name: session.hosts[name].do(change), cancel=session.cancel).all()
-    # We write nothing of our own into a store that somebody else runs.
-    elif not session.fleet.store.external:
-        session.keys().put(PROVEN + session.fleet.network.name, value)
-
-
 def forget_proof(session: Session) -> None:
     """Remove the note, since the network changes."""
     write_note(session, b"")
 
 
+def write_note(session: Session, value: bytes) -> None:
+    backend_of(session.fleet).write_proof(session, value)
+
+
 def noted(session: Session, facts: FleetFacts) -> bool:
-    """Whether a green proof of exactly this state is noted: in the store, or by all hosts of a swarm."""
+    """Whether a green proof of exactly this state is recorded."""
     if len(session.fleet.names) < 2:
         return False
-    network = session.fleet.network.name
-    if session.fleet.in_swarm:
-        question = query_script('head -c 100 "$1/$2" 2> /dev/null', NOTES, network)
-        outcome = each(
-            session.fleet.names, lambda name: session.hosts[name].ask(question), cancel=session.cancel
-        )
-        notes = {result.stdout for (result,) in outcome.values.values()}
-        return not outcome.errors and notes == {fingerprint(session, facts)}
-    if facts.store is None or not facts.store.leader:
-        return False
-    return session.keys().get(PROVEN + network) == fingerprint(session, facts).encode()
+    return backend_of(session.fleet).has_proof(session, facts, fingerprint(session, facts).encode())
+
+
+def write_on_hosts(session: Session, value: bytes) -> None:
+    change = change_script(NOTE, NOTES, session.fleet.network.name, value.decode())
+    each(session.fleet.names, lambda name: session.hosts[name].do(change), cancel=session.cancel).all()
+
+
+def is_on_hosts(session: Session, value: bytes) -> bool:
+    question = query_script('head -c 100 "$1/$2" 2> /dev/null', NOTES, session.fleet.network.name)
+    outcome = each(session.fleet.names, lambda name: session.hosts[name].ask(question), cancel=session.cancel)
+    return not outcome.errors and {result.stdout for (result,) in outcome.values.values()} == {value.decode()}

@@ -7,16 +7,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import IPv4Interface
 
-from overweave.backends.cluster_store.host import running, uses_store
-from overweave.backends.swarm.endpoints import routers
-from overweave.backends.swarm.nodes import drained
-from overweave.backends.swarm.preflight import swarm_nodes
 from overweave.core.errors import FleetError, Refused, UsageError, refuse
 from overweave.core.model import ENCRYPTED
 from overweave.core.parallel import each
 from overweave.core.printable import one_line
 from overweave.overlay import anchor
 from overweave.overlay.addresses import addresses, vxlan_port
+from overweave.overlay.backend import backend_of
 from overweave.overlay.dead_engine import last_words
 from overweave.overlay.network import container_mtu, underlay_mtu
 from overweave.overlay.session import Session
@@ -41,7 +38,7 @@ class Place:
     measured. ``vteps`` are the hosts' advertised addresses. ``stands`` are the containers that Overweave
     keeps on the network, by host; ``image`` is for probes where there are none. ``avoid`` are addresses that
     must not answer from the network, by name. ``encryption``: None if the network is not said to be
-    encrypted, or if nobody wants to know. ``closed``: see `drained`."""
+    encrypted, or if nobody wants to know. ``closed``: see `Backend.drained`."""
 
     network: str
     network_id: str
@@ -78,12 +75,12 @@ def refuse_without_network(session: Session, facts: FleetFacts, choice: Choice =
 def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
     """The fleet's overlay as it can be proven now. Raises `Refused` if there is none, or if a container
     that the proof needs can't start."""
-    fleet = session.fleet
+    fleet, backend = session.fleet, backend_of(facts.fleet)
     advertise, refused = addresses(facts)
     refuse(refused)
     networks = _network_by_host(facts, fleet.names, fleet.network.name)
     missing = [name for name, network in networks.items() if network is None]
-    down = [name for name in missing if not running(facts.hosts[name])]
+    down = [name for name in missing if not facts.hosts[name].running]
     if down:
         raise Refused(
             f"the engine is down on {', '.join(down)}"
@@ -93,27 +90,28 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
     network_fact = networks[fleet.store_host.name]
     silent = facts.store is None
     leaderless = facts.store is not None and not facts.store.leader
-    if missing and (silent or leaderless) and any(uses_store(facts.hosts[name]) for name in missing):
+    if missing and (silent or leaderless) and any(facts.hosts[name].uses_store for name in missing):
         raise Refused(
             f"the store {'does not answer' if silent else 'has no leader'}, and engines show no overlay "
             f"network without it: {', '.join(missing)}",
             hint="`fab status` shows the store; `fab deploy-overlay` starts it; running containers go on",
         )
     if missing or network_fact is None:
-        hint = "`fab deploy-overlay` makes it; --network NAME proves another"
-        if fleet.in_swarm and facts.swarm is None:
-            hint = "name a manager with -H, too: a worker lists only networks that it uses"
+        hint = (
+            backend.missing_network_hint(facts)
+            or "`fab deploy-overlay` makes it; --network NAME proves another"
+        )
         raise Refused(f"there is no overlay network {fleet.network.name} on {', '.join(missing)}", hint=hint)
     standing = stands(facts)
-    closed = drained(facts)
+    closed = backend.drained(facts)
     starting = [name for name in fleet.names if name not in closed and (choice.fresh or name not in standing)]
-    refuse(swarm_nodes.refused(facts, starting))
+    refuse(backend.refuse_containers(facts, starting))
     return Place(
         network=fleet.network.name,
         network_id=network_fact.id,
         mtu=container_mtu(network_fact),
         underlay_mtu=underlay_mtu(network_fact, (a.address for a in advertise.values())),
-        vteps={name: a.address for name, a in advertise.items()} | routers(facts),
+        vteps={name: a.address for name, a in advertise.items()} | backend.routers(facts),
         closed=closed,
         image=fleet.images.probe,
         stands=standing,

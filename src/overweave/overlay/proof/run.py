@@ -112,5 +112,5 @@ def _note_proof(session: Session, facts: FleetFacts, matrix: Matrix, choice: Cho
     with contextlib.suppress(StoreError):
         if matrix.green and choice.whole:
             write_note(session, fingerprint(session, facts).encode())
-        elif matrix.failed and (facts.store is not None or session.fleet.in_swarm):
+        elif matrix.failed:
             write_note(session, b"")

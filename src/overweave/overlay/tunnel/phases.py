@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from ipaddress import IPv4Interface
 
-from overweave.backends.cluster_store.host import uses_store
 from overweave.core.errors import Refused
 from overweave.core.render import render, script
 from overweave.overlay.addresses import Advertise, addresses
@@ -189,7 +188,7 @@ def remove_unused(facts: FleetFacts, teardown: Plan) -> Plan:
     leaving = {step.host for step in teardown.steps if isinstance(step, LeaveSwarm | RestartEngine)}
     staying = (facts.hosts[name] for name in facts.fleet.names if name not in leaving)
     if any(
-        uses_store(host) or (isinstance(host.engine, Engine) and host.engine.member.there) for host in staying
+        host.uses_store or (isinstance(host.engine, Engine) and host.engine.member.there) for host in staying
     ):
         return Plan()
     return remove(facts, facts.fleet.names)

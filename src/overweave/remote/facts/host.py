@@ -18,6 +18,7 @@ from overweave.remote.facts.store.backup_timer import BackupUnit
 from overweave.remote.facts.store.service import StoreService
 from overweave.remote.facts.swarm import certificate
 from overweave.remote.facts.swarm.certificate import NodeCertificate
+from overweave.remote.facts.swarm.nodes import Member
 from overweave.remote.stores import consul, etcd
 
 from . import (
@@ -116,6 +117,21 @@ class HostFacts:
     def known(self) -> tuple[Known, ...]:
         """The subnets outside its containers that the host needs."""
         return known.of_host(self)
+
+    @property
+    def running(self) -> bool:
+        """Whether its engine runs."""
+        return isinstance(self.engine, Engine) and self.engine.running
+
+    @property
+    def uses_store(self) -> bool:
+        """Whether its running engine has the flags of a cluster store."""
+        return isinstance(self.unit, Unit) and self.unit.uses_store
+
+    @property
+    def member(self) -> Member:
+        """Its engine's place in a swarm; an empty one without."""
+        return self.engine.member if isinstance(self.engine, Engine) else Member()
 
     @property
     def advertised(self) -> str:

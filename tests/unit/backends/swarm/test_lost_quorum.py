@@ -11,6 +11,7 @@ from tests.unit.sessions import Fleet
 from overweave.backends.swarm.lost_quorum import findings, make_recovery, wanted
 from overweave.core.command import Result
 from overweave.core.errors import ConnectionProblem, EngineError, Refused, UsageError
+from overweave.overlay.gather import gather_facts
 from overweave.remote.facts.swarm.certificate import NodeCertificate
 from overweave.remote.steps import RestartEngine, TakeOverSwarm
 

@@ -12,11 +12,11 @@ import pytest
 import yaml
 from tests.golden.site import Site, inventory_of
 
-from overweave.backends import choice as backend
 from overweave.cli.report.inventory import inventory as text_of
 from overweave.core.model import Access, Fleet, Host, Tunnel
 from overweave.inventory import load
 from overweave.inventory.schema import schema
+from overweave.overlay.backend import with_backend
 from overweave.overlay.plan import plan_deployment
 
 PLAIN = {"store": {}, "images": {}}
@@ -73,7 +73,7 @@ def made(site, wanted=None):
     """A fleet as it was asked for, and the text when its hosts were looked at."""
     facts = site.facts()
     wanted = wanted or load.parse_fleet(json.dumps(site.wanted))
-    return wanted, text_of(wanted, backend.settle_backend(wanted, facts.hosts), facts)
+    return wanted, text_of(wanted, with_backend(wanted, facts.hosts), facts)
 
 
 def test_every_line_of_it_says_why():
@@ -88,7 +88,7 @@ def test_every_line_of_it_says_why():
     engine = replace(its.engine, networks=(*its.engine.networks, other))
     facts = replace(facts, hosts=facts.hosts | {"host1": replace(its, engine=engine)})
     wanted = load.parse_fleet(json.dumps(site.wanted))
-    assert text_of(wanted, backend.settle_backend(wanted, facts.hosts), facts) == WRITTEN
+    assert text_of(wanted, with_backend(wanted, facts.hosts), facts) == WRITTEN
 
 
 ZONED = {

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from overweave.backends.cluster_store import backup_timer
-from overweave.backends.cluster_store.placement import spread
 from overweave.backends.cluster_store.preflight import store as store_checks
 from overweave.backends.cluster_store.start_store import start_store
 from overweave.core.findings import Finding, error, refusals, warning
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import Advertise, addresses
+from overweave.overlay.roles import spread
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts

@@ -11,14 +11,15 @@ from overweave.backends.cluster_store import agent as store_agent
 from overweave.backends.cluster_store import store_facts as store_look
 from overweave.backends.cluster_store.backup import save as backup_save
 from overweave.backends.cluster_store.backup.format import Backup
-from overweave.backends.cluster_store.placement import default_servers, servers_known_to
+from overweave.backends.cluster_store.gather import gather_for_store
+from overweave.backends.cluster_store.placement import servers_known_to
 from overweave.backends.cluster_store.store_status import StoreState
 from overweave.core.errors import OverweaveError, Refused, StoreError, UsageError, refuse
 from overweave.core.findings import Finding, refusals
 from overweave.core.model import Fleet
 from overweave.core.parallel import each
 from overweave.overlay import changes, images
-from overweave.overlay.gather import gather_for_store
+from overweave.overlay.roles import default_servers
 from overweave.overlay.session import Session, refuse_without_consul
 from overweave.remote.apply.run import apply
 from overweave.remote.apply.world import Done

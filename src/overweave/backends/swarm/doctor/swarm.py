@@ -9,6 +9,7 @@ from overweave.backends.swarm.endpoints import manager_ports
 from overweave.backends.swarm.nodes import drained, foreign_nodes
 from overweave.backends.swarm.preflight.swarm_nodes import CLOSED
 from overweave.backends.swarm.preflight.swarm_nodes import closed as nodes_closed
+from overweave.backends.swarm.status import describe_unlisted
 from overweave.backends.swarm.strays import Kind, strays
 from overweave.core.errors import Refused
 from overweave.core.findings import error, note, warning
@@ -17,7 +18,6 @@ from overweave.overlay.anchor import existing_anchors
 from overweave.overlay.dead_engine import last_words
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
-from overweave.overlay.outage import describe_unlisted
 from overweave.overlay.restarts import restart
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live

@@ -1,0 +1,186 @@
+"""Takes hosts out of a cluster store, and removes the overlay from it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from overweave.core.errors import (
+    DeadlineExceeded,
+    Refused,
+    refuse,
+)
+from overweave.core.findings import refusals
+from overweave.core.model import Host
+from overweave.core.parallel import each
+from overweave.core.waiting import wait_until
+from overweave.overlay import occupied
+from overweave.overlay.addresses import addresses
+from overweave.overlay.backend_removal import Dead, Removal
+from overweave.overlay.leaving import gather_live
+from overweave.overlay.session import Session
+from overweave.remote.apply.gossip import view
+from overweave.remote.facts.docker_unit import Unit
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.live import Live
+from overweave.remote.facts.store import consul as store_facts
+from overweave.remote.facts.store.consul import Member
+from overweave.remote.facts.store.records import NODES
+from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
+from overweave.remote.steps import Plan, make_plan
+
+from . import leave, lost_address, obstacles, teardown
+from .leave import Known, remove_traces, settings_without_server, undeletable_endpoints, update_peers
+from .occupied import unreached
+from .placement import servers_known_to
+from .preflight import store
+from .remaining import endpoints_at, still_answers, without_engine, without_host
+from .teardown import store_stays
+
+SILENT_SECONDS = 20.0
+"""How long peers may take to give up an engine that was switched off: 4 to 8 s in small fleets (measured)."""
+
+
+class ClusterRemoval(Removal):
+    readdress_cost = (
+        "Its engine restarts for that; with a server of the store, the other engines may restart, too"
+    )
+
+    def plan_leave(
+        self, session: Session, live: Live, name: str, address: str, *, disconnect: bool
+    ) -> tuple[Plan, str]:
+        address = address or live.chosen.get(name, "")
+        refuse(obstacles.obstacles(live, name, address, disconnect=disconnect))
+        return leave.leave(live, name, address, known_of_host(session), session.serving), address
+
+    def plan_forget(
+        self, session: Session, live: Live, name: str, host: Host | None, address: str
+    ) -> tuple[Plan, str]:
+        if live.records is None:
+            raise obstacles.no_store(name)
+        known = known_of_host(session)
+        address = _find_address(session, live, known, name, host, address)
+        if not address:
+            return Plan(), ""
+        others = without_host(live, _others(session, name))
+        _refuse_to_forget(live, others, name, address)
+        if still_answers(others, known.members, address):
+            _await_silence(session, others, name, address)
+            return self.plan_forget(session, gather_live(session), name, host, address)
+        others = without_engine(others, address)
+        refuse(undeletable_endpoints(others, address))
+        traces = remove_traces(others, name, address, known, session.serving, endpoints_at(others, address))
+        if name in session.fleet.names:
+            return Plan(traces), address
+        store_settings = settings_without_server(others, address)
+        refuse(obstacles.changes_to_others(store_settings))
+        return make_plan(*traces, *(store_settings.stages or (update_peers(others),))), address
+
+    def prepare_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
+        nodes = frozenset(a.node for a in addresses(facts)[0].values())
+        # An external store stays as it is, together with the other engines that use it.
+        others = [] if facts.fleet.store.external else store.others(facts, nodes)
+        refuse([] if alone else refusals([*store.elsewhere(facts), *others]))
+        return Plan()
+
+    def plan_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
+        return teardown.teardown(facts, alone=alone)
+
+    def unseen_users(self, session: Session, facts: FleetFacts, plan: Plan) -> list[Refused]:
+        return unreached(facts, plan, lambda name: session.hosts[name].engine)
+
+    def begin_destroy(self, session: Session) -> None:
+        """The record of a proof goes with the store."""
+
+    def absent(self, facts: FleetFacts) -> dict[str, int]:
+        if facts.fleet.store.external:
+            return {}
+        engines = (node.rpartition(":")[0] for node in (facts.store.nodes if facts.store else ()))
+        servers = (address for host in facts.hosts.values() for address in servers_known_to(host))
+        return dict.fromkeys((*engines, *servers), GOSSIP_PORT)
+
+    def plan_destroy_without(self, session: Session, facts: FleetFacts, dead: Dead) -> Plan:
+        if not store_stays(facts):
+            return super().plan_destroy_without(session, facts, dead)
+        refuse(occupied.refusals(facts))
+        return dead.forget() or dead.teardown(facts)
+
+
+def known_of_host(session: Session) -> Known:
+    in_etcd = session.fleet.store.in_etcd
+    return Known(
+        members=store_agents(session),
+        peers=() if in_etcd else store_facts.peers(session.store()),
+        registered={key.removeprefix(NODES): value for key, value in session.keys().tree(NODES).items()},
+    )
+
+
+def store_agents(session: Session) -> Sequence[Member]:
+    """The agents of the Consul store; etcd has none."""
+    return () if session.fleet.store.in_etcd else store_facts.members(session.store())
+
+
+def refuse_living_address(live: Live, name: str, address: str) -> None:
+    for other, host in live.facts.hosts.items():
+        if host.interfaces.holding(address):
+            raise Refused(
+                f"{address} belongs to {other}, which answers",
+                host=name,
+                hint="give the address that the dead host had: --address ADDRESS",
+            )
+
+
+def _others(session: Session, name: str) -> list[str]:
+    return [other for other in session.fleet.names if other != name]
+
+
+def _find_address(
+    session: Session, live: Live, known: Known, name: str, host: Host | None, address: str
+) -> str:
+    """The address that the dead host had, "" if nobody knows one."""
+    replaced = name in session.fleet.names
+    strangers = lost_address.strangers(live, known.members, _others(session, name))
+    if replaced and is_deployed(live.facts, name):
+        own = {str(a.ip) for i in live.facts.hosts[name].interfaces.all for a in i.addresses}
+        strangers = {address: names for address, names in strangers.items() if address not in own}
+    return lost_address.find_address(name, host, strangers, address, moved=replaced)
+
+
+def _refuse_to_forget(live: Live, others: Live, name: str, address: str) -> None:
+    """``live`` includes the new machine if there is one; ``others`` are the hosts that stay."""
+    refuse_living_address(others, name, address)
+    refuse(obstacles.unnamed_engines(live, name, address))
+    refuse(obstacles.dead_etcd_server(others, name, address))
+    new_machine = live.facts.hosts.get(name)
+    if new_machine and not new_machine.interfaces.holding(address):
+        refuse(obstacles.moved_server(others, name, address))
+
+
+def is_deployed(facts: FleetFacts, name: str) -> bool:
+    """Whether a deployment has left anything on the host."""
+    host = facts.hosts[name]
+    drop_in = isinstance(host.unit, Unit) and bool(host.unit.drop_in)
+    return drop_in or host.before is not None or bool(host.boot.files) or bool(host.store_config)
+
+
+def _await_silence(session: Session, live: Live, name: str, address: str) -> None:
+    """Raises `Refused` if an engine or a store agent at this address keeps answering its peers."""
+    session.progress("", f"{address} answered a moment ago: waiting until the other hosts give it up")
+    gossip = {other: str(gossip_view.address) for other, gossip_view in live.facts.views.items()}
+
+    def silent() -> bool:
+        answers = each(
+            gossip, lambda other: view(session.hosts[other], gossip[other]), cancel=session.cancel
+        ).all()
+        views = {other: answer for other, answer in answers.items() if answer is not None}
+        now = replace(live, facts=replace(live.facts, views=views))
+        return not still_answers(now, store_agents(session), address)
+
+    try:
+        wait_until(silent, what="", seconds=SILENT_SECONDS, clock=session.clock)
+    except DeadlineExceeded:
+        raise Refused(
+            f"the host is not dead: {address} still answers the other hosts' engines or store agents",
+            host=name,
+            hint=f"run `fab remove-host {name}` without --dead, or power the host off first",
+        ) from None

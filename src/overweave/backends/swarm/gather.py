@@ -1,0 +1,48 @@
+"""Gathers the facts of a swarm from one of its managers."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+from dataclasses import replace
+
+from overweave.core.errors import EngineError, Refused
+from overweave.overlay.gather import ask_until, gather_facts
+from overweave.overlay.session import Session
+from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.swarm import contents as swarm_contents
+from overweave.remote.facts.swarm import nodes as swarm
+from overweave.remote.facts.swarm.nodes import SwarmFacts
+
+
+def gather_for_swarm(session: Session) -> FleetFacts:
+    """As `gather_facts`, for tasks that need a swarm. Raises `Refused` otherwise."""
+    facts = gather_facts(session)
+    if not session.fleet.in_swarm:
+        raise Refused(
+            "these hosts are not in a swarm, and this task needs one",
+            hint=f"their overlay has a store in {session.fleet.store.title}",
+        )
+    return facts
+
+
+def gather(session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
+    """Ask one of the managers, and repeat that for some seconds while running nodes are not ready yet."""
+    engines = {n: e for n, host in hosts.items() if isinstance(e := host.engine, Engine) and e.running}
+    managers = [n for n, engine in engines.items() if engine.member.active and engine.member.manager]
+    running = {engine.member.node for engine in engines.values() if engine.member.active}
+
+    def ask() -> SwarmFacts | None:
+        for name in managers:
+            with contextlib.suppress(EngineError):
+                engine = session.hosts[name].engine
+                return replace(swarm.gather_nodes(engine), contents=swarm_contents.gather_contents(engine))
+        return None
+
+    def is_complete(answer: SwarmFacts) -> bool:
+        return all(node.ready for node in answer.nodes.values() if node.id in running)
+
+    swarm_facts = ask_until(ask, is_complete, session.clock) if managers else None
+    return FleetFacts(session.fleet, hosts, swarm=swarm_facts)

@@ -1,0 +1,106 @@
+"""A swarm in `fab status`. Pure."""
+
+from __future__ import annotations
+
+from overweave.core.printable import one_line
+from overweave.overlay.backend_status import Membership, Status, Words
+from overweave.overlay.outage import own_addresses
+from overweave.remote.facts.absent import Absent
+from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.swarm.nodes import LOCKED, READY, Node
+
+from .nodes import drained, foreign_nodes, hosts_by_node, member_of
+
+
+class SwarmStatus(Status):
+    words = Words("swarm", "manager of the swarm", "is a manager")
+
+    def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
+        ready, found = _count_ready(facts), {}
+        for name in facts.fleet.names:
+            engine = facts.hosts[name].engine
+            node = _node(facts, engine)
+            is_ready = bool(node and node.ready)
+            role, down = _describe_role(engine, node), _node_down(facts, name)
+            found[name] = Membership(is_ready, ready - 1 if is_ready else 0, role, down)
+        return found
+
+    def summary(self, facts: FleetFacts) -> str:
+        return _describe_swarm(facts) + _describe_late_certificate(facts)
+
+    def down(self, facts: FleetFacts) -> str:
+        if facts.swarm and facts.swarm.leader:
+            return ""
+        return "the swarm has no leader" if facts.swarm else "no manager answers with a leader"
+
+    def is_led_elsewhere(self, facts: FleetFacts) -> bool:
+        known = {address for host in facts.hosts.values() for address in host.member.managers}
+        return facts.swarm is None and bool(known) and not known & own_addresses(facts)
+
+    def unlisted(self, facts: FleetFacts) -> list[str]:
+        return [describe_unlisted(node) for node in foreign_nodes(facts)]
+
+    def listing(self, facts: FleetFacts, network: str) -> set[str]:
+        """A worker lists only the networks that its containers use."""
+        names = set(facts.fleet.names)
+        if network == facts.fleet.network.name:
+            return names - drained(facts).keys()
+        return {name for name in names if facts.hosts[name].member.manager}
+
+
+def _node(facts: FleetFacts, engine: Engine | Absent) -> Node | None:
+    if facts.swarm is None or not isinstance(engine, Engine):
+        return None
+    return facts.swarm.nodes.get(engine.member.node)
+
+
+def _count_ready(facts: FleetFacts) -> int:
+    return sum(1 for name in facts.fleet.names if (n := _node(facts, facts.hosts[name].engine)) and n.ready)
+
+
+def _describe_role(engine: Engine | Absent, node: Node | None) -> str:
+    if isinstance(engine, Engine) and engine.member.state == LOCKED:
+        return "manager LOCKED"
+    if node is None:
+        return "-"
+    return f"{node.role} {'leads' if node.leader else node.manager or node.state}"
+
+
+def _describe_swarm(facts: FleetFacts) -> str:
+    if facts.swarm is None:
+        return "no manager of a swarm answers"
+    nodes = facts.swarm.nodes.values()
+    ready = sum(node.ready for node in nodes)
+    names = hosts_by_node(facts)
+    leader = next((f"leader {names.get(node.id, node.name)}" for node in nodes if node.leader), "no leader")
+    return f"swarm, {leader}, {ready} of {len(nodes)} nodes ready"
+
+
+def _describe_late_certificate(facts: FleetFacts) -> str:
+    """The node certificate that ends first, of those that an engine should have renewed by now; "" for
+    none."""
+    late = {n: c for n, host_facts in facts.hosts.items() if (c := host_facts.node_certificate) and c.late}
+    if not late:
+        return ""
+    host = min(late, key=lambda name: late[name].ends)
+    return (
+        f", the certificate of {host} {'ended' if late[host].ended else 'ends'} on {late[host].ends:%Y-%m-%d}"
+    )
+
+
+def describe_unlisted(node: Node) -> str:
+    state = "" if node.ready else f", {node.manager if node.state == READY else node.state}"
+    about = one_line(f"{node.name} ({node.address}, {node.role}{state})", 200)
+    return f"{about} is in the swarm and not in the inventory"
+
+
+def _node_down(facts: FleetFacts, name: str) -> str:
+    member, node = member_of(facts.hosts[name]), facts.node(name)
+    if member.state == LOCKED:
+        return "the manager is locked"
+    if not member.there or (facts.swarm and node is None):
+        return "the engine is not in the swarm"
+    if node is None or node.ready:
+        return ""
+    return one_line(f"the {node.role} is {node.manager if node.state == READY else node.state}", 80)

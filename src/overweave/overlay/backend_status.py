@@ -1,0 +1,58 @@
+"""What a backend says of itself in `fab status`. Pure."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from dataclasses import dataclass
+
+from overweave.remote.facts.fleet import FleetFacts
+
+
+@dataclass(frozen=True)
+class Membership:
+    """``sees``: how many other engines a host sees alive. ``role``: its part of the control plane, in words.
+    ``down``: what is wrong with that, "" for nothing."""
+
+    registered: bool
+    sees: int
+    role: str = "-"
+    down: str = ""
+
+
+@dataclass(frozen=True)
+class Words:
+    """``member``: a host that runs a part of the control plane. ``runs_it``: what such a host does, after
+    "none of these hosts". ``label`` stands before the summary. ``gossip``: the report has a line on it."""
+
+    noun: str = "control plane"
+    member: str = "host of the control plane"
+    runs_it: str = "runs the control plane"
+    label: str = ""
+    gossip: bool = False
+
+
+class Status(ABC):
+    words = Words()
+
+    @abstractmethod
+    def hosts(self, facts: FleetFacts) -> dict[str, Membership]: ...
+
+    @abstractmethod
+    def summary(self, facts: FleetFacts) -> str:
+        """The control plane, in a line."""
+
+    def down(self, facts: FleetFacts) -> str:
+        """What is wrong with the control plane as a whole; "" for nothing."""
+        return ""
+
+    def is_led_elsewhere(self, facts: FleetFacts) -> bool:
+        """Whether the control plane was not asked, because other machines than these hosts run it."""
+        return False
+
+    def unlisted(self, facts: FleetFacts) -> list[str]:
+        """A sentence for each member that is none of the hosts."""
+        return []
+
+    def listing(self, facts: FleetFacts, network: str) -> set[str]:
+        """The hosts whose engines should list a network."""
+        return set(facts.fleet.names)
