@@ -11,11 +11,11 @@ from overweave.overlay.preflight import advisories
 from overweave.overlay.preflight.engine_settings import FORBIDDING_SWARM
 
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import HOSTS, OptionGroup
 
 
-@cluster_task(only_looks=True)
+@cluster_task(section=Section.INSPECT, only_looks=True)
 def backends(
     c: FleetContext,
     hosts: OptionGroup = HOSTS,

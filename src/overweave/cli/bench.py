@@ -18,7 +18,7 @@ from overweave.remote.steps import Stage, make_plan
 
 from . import output_files
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
 
 FAILED = 1
@@ -30,6 +30,7 @@ PORTS = (0, 65535)
 
 @cluster_task(
     name="bench-overlay",
+    section=Section.INSPECT,
     help={
         "seconds": "seconds for each of the 8 measurements of a pair (default: 1)",
         "streams": "number of parallel TCP streams (default: 4)",

@@ -14,7 +14,7 @@ from typing import Any, TypedDict
 from invoke.collection import Collection
 from invoke.parser.argument import Argument
 
-from .executor import ClusterTask
+from .executor import ClusterTask, Section
 from .find_runbooks import source_of
 
 FILE = Path(__file__).parents[1] / "core" / "templates" / "tasks.jsonl"
@@ -27,6 +27,8 @@ class Entry(TypedDict):
 
     name: str
     part: str
+    section: str
+    featured: int
     doc: str
     arguments: list[dict[str, Any]]
 
@@ -39,7 +41,9 @@ class Listed(ClusterTask):
         def body(c: object) -> None: ...
 
         body.__doc__ = entry["doc"]
-        super().__init__(body, name=entry["name"])
+        super().__init__(
+            body, name=entry["name"], section=Section[entry["section"]], featured=entry["featured"]
+        )
         self._load = load
         self._arguments = entry["arguments"] if names else []
 
@@ -63,12 +67,19 @@ def read() -> dict[str, list[Entry]]:
     return parts
 
 
+def modules() -> dict[str, list[str]]:
+    """The modules of this package that have tasks, and the names of these."""
+    return {part: [entry["name"] for entry in its] for part, its in read().items() if part.isidentifier()}
+
+
 def text(parts: Mapping[str, Collection]) -> str:
     """The content of the file: a line for each task."""
     entries = (
         Entry(
             name=name,
             part=part,
+            section=task.section.name,
+            featured=task.featured,
             doc=inspect.getdoc(task) or "",
             arguments=[_fields(argument) for argument in task.get_arguments()],
         )

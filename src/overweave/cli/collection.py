@@ -13,33 +13,6 @@ from invoke.collection import Collection
 from . import catalogue, find_runbooks
 from .habits import HELP
 
-TASKS = {
-    "overlay": ("deploy-overlay", "preflight", "validate-overlay", "plan-overlay"),
-    "destroy": ("destroy-overlay",),
-    "status": ("status", "audit", "consul-ui"),
-    "hosts": ("add-host", "remove-host", "replace-host"),
-    "replace_address": ("replace-address",),
-    "doctor": ("doctor", "repair"),
-    "store": ("store-status", "store-backup", "store-backups", "store-restore", "store-rebuild"),
-    "store_servers": (
-        "store-add-server",
-        "store-remove-server",
-        "store-replace-server",
-        "store-upgrade",
-        "store-recover-quorum",
-    ),
-    "store_secrets": ("rotate-gossip-key", "rotate-certificates", "store-token"),
-    "swarm": ("rotate-join-tokens", "swarm-unlock-key", "unlock-swarm", "rotate-unlock-key"),
-    "tunnel": ("leave-tunnel", "rotate-tunnel-keys"),
-    "migrate": ("migrate",),
-    "networks": ("apply-networks", "networks"),
-    "backends": ("backends",),
-    "services": ("prove-services",),
-    "trace": ("trace",),
-    "bench": ("bench-overlay",),
-    "inventory": ("init", "show-inventory", "inventory-schema"),
-}
-"""The modules with tasks that have no prefix, and these tasks."""
 LAB, RUNBOOK = "lab", "runbook"
 LAB_HELP = "Tasks of the lab: real hosts on this machine, to try, test and break things."
 LIST = ("--list", "-l")
@@ -55,13 +28,13 @@ def collect(folder: Path, words: Sequence[str] | None = None) -> Collection:
     With ``words``, a command line, only the modules of the tasks that it runs are imported. The other tasks
     come from the catalogue.
     """
-    listed = {} if words is None else catalogue.read()
+    listed = catalogue.read()
     named = set(words or ())
     run = _may_run(words or ())
 
     def add(to: Collection, part: str, load: Callable[[], Collection]) -> None:
         entries = {".".join(filter(None, (to.name, entry["name"]))): entry for entry in listed.get(part, ())}
-        if entries and run.isdisjoint((*entries, *TASKS.get(part, ()))):
+        if words is not None and entries and run.isdisjoint(entries):
             tasks = [catalogue.Listed(entry, load, names=name in named) for name, entry in entries.items()]
         else:
             tasks = list(load().tasks.values())
@@ -70,7 +43,7 @@ def collect(folder: Path, words: Sequence[str] | None = None) -> Collection:
 
     root, lab, runbooks = Collection(), Collection(LAB), Collection(RUNBOOK)
     lab.__doc__ = LAB_HELP
-    for module in (*TASKS, LAB):
+    for module in filter(str.isidentifier, listed):
         add(lab if module == LAB else root, module, partial(_tasks_of, module))
     root.add_collection(lab)
     # A user's runbook may import anything, so other tasks don't load it.
@@ -85,8 +58,9 @@ def collect(folder: Path, words: Sequence[str] | None = None) -> Collection:
 
 
 def catalogue_text() -> str:
-    """What the catalogue should have."""
-    modules = {module: _tasks_of(module) for module in (*TASKS, LAB)}
+    """What the catalogue should have. It finds the tasks in all modules of this package."""
+    paths = sorted(Path(__file__).parent.glob("*.py"))
+    modules = {path.stem: _tasks_of(path.stem) for path in paths if b"\n@cluster_task" in path.read_bytes()}
     runbooks = {catalogue.key_of(path): find_runbooks.load([path]) for path in find_runbooks.modules(OURS)}
     return catalogue.text(modules | runbooks)
 

@@ -22,11 +22,16 @@ from overweave.remote.steps import Plan
 
 from . import fleet
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
 
 
-@cluster_task(name="destroy-overlay", help={"dead": "hosts that are gone for good, with commas"})
+@cluster_task(
+    name="destroy-overlay",
+    section=Section.START,
+    featured=5,
+    help={"dead": "hosts that are gone for good, with commas"},
+)
 def destroy_overlay(
     c: FleetContext,
     hosts: OptionGroup = LOCKED_HOSTS,

@@ -26,7 +26,7 @@ from overweave.overlay.restarts import told_of_deleted
 from overweave.remote.steps import DisconnectEndpoint, Plan, RejoinNetwork, RestartEngine
 
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
 
 UNHEALTHY = 1
@@ -34,7 +34,7 @@ UNHEALTHY = 1
 UNASKED = "what needs a yes was not changed"
 
 
-@cluster_task(only_looks=True)
+@cluster_task(section=Section.START, featured=4, only_looks=True)
 def doctor(
     c: FleetContext,
     hosts: OptionGroup = LOCKED_HOSTS,
@@ -60,6 +60,8 @@ def doctor(
 
 
 @cluster_task(
+    section=Section.CHANGE,
+    featured=1,
     help={
         "yes": "don't ask before engines restart",
         "gone": "address of a host that won't come back, to remove its endpoints; repeatable, or with commas",

@@ -8,6 +8,7 @@ from __future__ import annotations
 import inspect
 import os
 from collections.abc import Callable
+from enum import StrEnum
 from typing import Any
 
 import fabric
@@ -63,6 +64,21 @@ REPORTS = (*options.PROOF, "svg", "timeline")
 """Options that name the file of a report."""
 
 
+class Section(StrEnum):
+    """The headings of ``--list``, in their order."""
+
+    START = "Start here"
+    INSPECT = "See what is there"
+    CHANGE = "Change the overlay"
+    TUNNEL = "Encrypted tunnel"
+    INVENTORY = "Inventory"
+    SWARM = "Swarm"
+    STORE = "Store of engines up to Docker 20.10"
+    RUNBOOKS = "Runbooks"
+    LAB = "Lab on this machine"
+    OTHERS = "Your own"
+
+
 class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
     """A task for the whole fleet.
 
@@ -72,14 +88,22 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
 
     help: dict[str, str]
 
-    def __init__(self, body: Callable[..., Any], *args: Any, only_looks: bool = False, **kwargs: Any) -> None:
+    def __init__(
+        self,
+        body: Callable[..., Any],
+        *args: Any,
+        only_looks: bool = False,
+        section: Section = Section.OTHERS,
+        featured: int = 0,
+        **kwargs: Any,
+    ) -> None:
         self.groups = {
             name: parameter.default
             for name, parameter in inspect.signature(body).parameters.items()
             if isinstance(parameter.default, options.OptionGroup)
         }
         super().__init__(body, *args, **kwargs)
-        self.only_looks = only_looks
+        self.only_looks, self.section, self.featured = only_looks, section, featured
         named = {name.replace("_", "-") for name in self.argspec(body).parameters}
         own_help = {name.replace("_", "-"): words for name, words in self.help.items()}
         self.help = {name: words for name, words in options.HELP.items() if name in named} | own_help
@@ -193,8 +217,9 @@ def cluster_task(*args: Any, **kwargs: Any) -> Callable[..., Any]:
     """Like `fabric.task`, for a task that takes the whole fleet at once. Its first parameter is a
     `FleetContext`.
 
-    ``only_looks``: the task changes nothing, so it also runs with Fabric's ``--dry``. Options get no short
-    forms from their names, because these would hide Fabric's own, such as -i for a key.
+    ``section`` is its heading in ``--list``. ``featured`` puts it on the first screen, at this position in
+    its section. ``only_looks``: the task is read-only, so it also runs with Fabric's ``--dry``. Options get
+    no short forms from their names, because these would hide Fabric's own, such as -i for a key.
     """
     kwargs.setdefault("auto_shortflags", False)
     decorator: Callable[..., Any] = fabric.task(*args, klass=ClusterTask, **kwargs)

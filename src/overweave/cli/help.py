@@ -5,70 +5,29 @@ from __future__ import annotations
 import textwrap
 from collections.abc import Iterable, Iterator
 
+from invoke.collection import Collection
 from invoke.parser.argument import Argument
 from invoke.parser.context import ParserContext
 
-GROUPS = {
-    "Start here": ("preflight", "deploy-overlay", "validate-overlay", "doctor", "destroy-overlay"),
-    "See what is there": (
-        "status",
-        "networks",
-        "trace",
-        "plan-overlay",
-        "bench-overlay",
-        "backends",
-        "audit",
-    ),
-    "Change the overlay": ("repair", "apply-networks", "add-host", "remove-host", "replace-host"),
-    "Encrypted tunnel": ("rotate-tunnel-keys", "leave-tunnel"),
-    "Inventory": ("init", "show-inventory", "inventory-schema"),
-    "Swarm": (
-        "migrate",
-        "prove-services",
-        "replace-address",
-        "rotate-join-tokens",
-        "swarm-unlock-key",
-        "unlock-swarm",
-        "rotate-unlock-key",
-    ),
-    "Store of engines up to Docker 20.10": (
-        "store-status",
-        "store-backup",
-        "store-backups",
-        "store-restore",
-        "store-rebuild",
-        "store-add-server",
-        "store-remove-server",
-        "store-replace-server",
-        "store-upgrade",
-        "store-recover-quorum",
-        "store-token",
-        "consul-ui",
-        "rotate-gossip-key",
-        "rotate-certificates",
-    ),
-}
-FOLDERS = {
-    "runbook.": "Runbooks",
-    "lab.": "Lab on this machine",
-}
-OTHERS = "Your own"
+from .executor import Section
+
+PREFIXES = {"runbook": Section.RUNBOOKS, "lab": Section.LAB}
 EXAMPLE = "Example: "
 KINDS = {int: "=INT", float: "=NUMBER", bool: ""}
 Rows = list[tuple[str, str]]
 
 
-def groups(names: Iterable[str]) -> dict[str, list[str]]:
-    """Tasks by the title of their group, in the order in which people need them."""
-    left = dict.fromkeys(names)
-    by_title: dict[str, list[str]] = {}
-    for title, listed in GROUPS.items():
-        by_title[title] = [name for name in listed if name in left]
-    for folder, title in FOLDERS.items():
-        by_title[title] = [name for name in left if name.startswith(folder)]
-    grouped = {name for names in by_title.values() for name in names}
-    by_title[OTHERS] = [name for name in left if name not in grouped]
-    return {title: names for title, names in by_title.items() if names}
+def sections(tasks: Collection, names: Iterable[str], *, whole: bool = True) -> dict[Section, list[str]]:
+    """The tasks in each section: the featured ones first, and in the ``whole`` list the others by name."""
+    found: dict[Section, list[str]] = {section: [] for section in Section}
+    # A user's plain Fabric task has neither attribute, and Invoke lists its aliases after its name.
+    listed = {name: tasks[name.split()[0]] for name in names}
+    rank = {name: getattr(task, "featured", 0) for name, task in listed.items()}
+    for name in sorted(rank, key=lambda name: (not rank[name], rank[name], name)):
+        if rank[name] or whole:
+            prefix = name.partition(".")[0]
+            found[PREFIXES.get(prefix) or getattr(listed[name], "section", Section.OTHERS)].append(name)
+    return {section: its for section, its in found.items() if its}
 
 
 def words(task: ParserContext) -> tuple[str, ...]:

@@ -28,7 +28,7 @@ from overweave.remote.steps import LeaveNetwork, Plan, RestartEngine
 
 from . import fleet
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .inventory_file import file_of
 from .options import GONE, LOCKED_HOSTS, OptionGroup
 from .overlay import end_with
@@ -36,6 +36,8 @@ from .overlay import end_with
 
 @cluster_task(
     name="add-host",
+    section=Section.CHANGE,
+    featured=2,
     help={"host": "name of a host of the inventory, or several with commas"},
     positional=["host"],
 )
@@ -96,6 +98,8 @@ def add_host(
 
 @cluster_task(
     name="remove-host",
+    section=Section.CHANGE,
+    featured=3,
     help=GONE
     | {
         "host": "its name in the inventory, or its address",
@@ -190,6 +194,8 @@ def remove_host(
 
 @cluster_task(
     name="replace-host",
+    section=Section.CHANGE,
+    featured=4,
     help=GONE | {"host": "its name in the inventory, which the new machine has now"},
     positional=["host"],
 )

@@ -14,12 +14,13 @@ from overweave.inventory.schema import schema
 
 from . import fleet, output_files
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 
 FILE = "inventory/overweave.yml"
 
 
 @cluster_task(
+    section=Section.INVENTORY,
     help={
         "to": f"where it is written (default: {FILE}); - for stdout",
         "replace": "also where that is there already",
@@ -77,6 +78,7 @@ def init(
 
 @cluster_task(
     name="show-inventory",
+    section=Section.INVENTORY,
     help={"json": "write what was read as JSON to this file; - for stdout"},
     only_looks=True,
 )
@@ -98,7 +100,7 @@ def show_inventory(c: FleetContext, inventory: str | None = None, json: str | No
     )
 
 
-@cluster_task(name="inventory-schema", only_looks=True)
+@cluster_task(name="inventory-schema", section=Section.INVENTORY, only_looks=True)
 def inventory_schema(c: FleetContext) -> None:
     """
     Print the JSON Schema of an inventory, by which editors complete and check it.

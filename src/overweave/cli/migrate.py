@@ -12,7 +12,7 @@ from overweave.core.model import CONSUL, SWARM
 from overweave.overlay.session import Session
 
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
 from .overlay import end_with
 
@@ -26,6 +26,7 @@ ENDED = "the store is removed; if the inventory says `backend: consul`, change i
 
 @cluster_task(
     name="migrate",
+    section=Section.SWARM,
     help={
         "to": "swarm, or consul for the way back, which is open until --finish",
         "finish": "take the store away when all hosts are in the swarm",

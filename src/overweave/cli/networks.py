@@ -9,7 +9,7 @@ from overweave.remote.steps import LeaveNetwork, RemoveNetwork
 
 from . import output_files
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import HOSTS, LOCKED_HOSTS, NOT_PROVEN, OptionGroup
 
 NOTHING = "nothing to do: all listed networks are as wanted"
@@ -17,6 +17,7 @@ NOTHING = "nothing to do: all listed networks are as wanted"
 
 @cluster_task(
     name="apply-networks",
+    section=Section.CHANGE,
     help={
         "yes": "don't ask before networks are removed and containers disconnected",
         "dry-run": "print the differences and the plan, and end",
@@ -99,6 +100,8 @@ INCOMPLETE = 1
 
 
 @cluster_task(
+    section=Section.INSPECT,
+    featured=2,
     help={
         "network": "show only this network: its name, or the beginning of its id",
         "tree": "show how each host has them: bridges, endpoints, veth pairs, sandboxes",

@@ -24,12 +24,14 @@ from overweave.remote.steps import Plan, RemoveNetwork
 from . import fleet as choice
 from . import output_files
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, NOT_PROVEN, PROOF_FILES, WANTED_NETWORK, OptionGroup
 
 
 @cluster_task(
     name="deploy-overlay",
+    section=Section.START,
+    featured=2,
     help={
         "yes": "don't ask before containers stop",
         "timeline": "draw where the time went into this file, as SVG",
@@ -163,7 +165,7 @@ def end_with(matrix: Matrix, progress: run.Progress, left_out: str = "") -> None
         raise Exit(code=NOT_PROVEN)
 
 
-@cluster_task(only_looks=True)
+@cluster_task(section=Section.START, featured=1, only_looks=True)
 def preflight(
     c: FleetContext,
     hosts: OptionGroup = LOCKED_HOSTS,
@@ -193,7 +195,7 @@ def preflight(
             raise Exit(code=Refused.exit_code)
 
 
-@cluster_task(name="validate-overlay", only_looks=True)
+@cluster_task(name="validate-overlay", section=Section.START, featured=3, only_looks=True)
 def validate_overlay(
     c: FleetContext,
     hosts: OptionGroup = LOCKED_HOSTS,
@@ -239,7 +241,7 @@ def validate_overlay(
         conclude(session.look(validate), files, progress, session.not_asked)
 
 
-@cluster_task(name="plan-overlay", only_looks=True)
+@cluster_task(name="plan-overlay", section=Section.INSPECT, featured=4, only_looks=True)
 def plan_overlay(
     c: FleetContext,
     hosts: OptionGroup = LOCKED_HOSTS,

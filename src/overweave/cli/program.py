@@ -46,12 +46,13 @@ class Program(Fab):  # type: ignore[misc]
             super().run(argv, exit)
 
     def no_tasks_given(self) -> None:
-        """Show our tasks first: Fabric's own options fill a screen."""
+        """Show the featured tasks, on one screen."""
         if self._remainder_only:
             return
         print(f"Usage: {self.binary} TASK [-H HOST1,HOST2] [--options]\n")
         self.list_flat()
-        print(f"`{self.binary} help TASK` explains a task, `{self.binary} --help` has the options of all.")
+        print(f"`{self.binary} --list` shows all tasks: also for inventories, runbooks and a lab.")
+        print(f"`{self.binary} help TASK` explains one, `{self.binary} --help` the global options.")
         raise Exit
 
     def print_help(self) -> None:
@@ -63,9 +64,13 @@ class Program(Fab):  # type: ignore[misc]
             super().list_flat()
             return
         summaries = dict(self._make_pairs(self.scoped_collection))
-        for title, names in help.groups(summaries).items():
-            print(f"{title}:\n")
-            self.print_columns([(name, summaries[name]) for name in names])
+        whole = self.args.list.value
+        for title, names in help.sections(self.scoped_collection, summaries, whole=bool(whole)).items():
+            if whole:
+                print(f"{title}:\n")
+                self.print_columns([(name, summaries[name]) for name in names])
+            else:
+                print(f"{title}:", *(f"  {name:18} {summaries[name]}" for name in names), "", sep="\n")
 
     def print_task_help(self, name: str) -> None:
         task = self.parser.contexts[name]

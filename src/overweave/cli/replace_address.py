@@ -10,13 +10,16 @@ from overweave.remote.steps import some
 
 from . import output_files
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
 from .overlay import conclude
 
 
 @cluster_task(
-    name="replace-address", help={"host": "the host whose address has changed"}, positional=["host"]
+    name="replace-address",
+    section=Section.SWARM,
+    help={"host": "the host whose address has changed"},
+    positional=["host"],
 )
 def replace_address(
     c: FleetContext,

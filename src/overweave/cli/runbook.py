@@ -17,7 +17,7 @@ from invoke.exceptions import Exit
 from overweave.core.errors import OverweaveError, UsageError
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 
-from .collection import TASKS
+from . import catalogue
 from .executor import FleetContext, cluster_task
 from .options import GONE, HELP
 
@@ -127,9 +127,10 @@ if not TYPE_CHECKING:  # mypy would accept any name
 
     def __getattr__(name: str) -> object:
         """Imports a task when a step uses it. Listing a runbook needs none, and running one only a few."""
-        for module, names in (*TASKS.items(), *_HELPERS.items()):
-            if name in __all__ and (name in names or name.replace("_", "-") in names):
-                return getattr(import_module(f".{module}", __package__), name)
+        if name in __all__:
+            for module, names in (*_HELPERS.items(), *catalogue.modules().items()):
+                if name in names or name.replace("_", "-") in names:
+                    return getattr(import_module(f".{module}", __package__), name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 

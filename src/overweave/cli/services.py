@@ -7,7 +7,7 @@ from invoke.exceptions import Exit
 from overweave.core.errors import UsageError
 
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
 
 RED = 1
@@ -16,6 +16,7 @@ RED = 1
 
 @cluster_task(
     name="prove-services",
+    section=Section.SWARM,
     help={
         "service": "test these services of yours, as in web,db",
         "all": "test all of your services",

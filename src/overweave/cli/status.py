@@ -18,21 +18,21 @@ from overweave.overlay.status import summarize
 from overweave.remote.facts import audit_log
 
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import HOSTS, OptionGroup
 
 DOWN = 1
 """Exit code if something is down."""
 
 
-@cluster_task(only_looks=True)
+@cluster_task(section=Section.INSPECT, featured=1, only_looks=True)
 def status(
     c: FleetContext,
     hosts: OptionGroup = HOSTS,
     json: str | None = None,
 ) -> None:
     """
-    Show engines, store, gossip and networks.
+    Show engines, swarm or store, gossip and networks.
 
     Ends with a verdict. Exit code 1 if something is down: an engine, a node, the store, the leader or a peer
     of the tunnel. Sends no packets between containers: `fab validate-overlay` does.
@@ -61,6 +61,7 @@ def wait_for_engines(c: FleetContext, inventory: str | None = None, seconds: flo
 
 
 @cluster_task(
+    section=Section.INSPECT,
     help={"last": "how many of the newest lines to show; 0 for all", "run": "show only this run"},
     only_looks=True,
 )
@@ -96,7 +97,12 @@ def _show_audit(c: FleetContext, hosts: OptionGroup, json: str | None, *, last: 
         run.show(text.audit(shown, logs), data.audit(shown, logs), json, session.not_asked)
 
 
-@cluster_task(name="consul-ui", help={"port": "local port; default: any free one"}, only_looks=True)
+@cluster_task(
+    name="consul-ui",
+    section=Section.STORE,
+    help={"port": "local port; default: any free one"},
+    only_looks=True,
+)
 def consul_ui(
     c: FleetContext,
     hosts: OptionGroup = HOSTS,

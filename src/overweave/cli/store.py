@@ -27,15 +27,14 @@ from overweave.remote.steps import Plan
 
 from . import session as run
 from .doctor import UNHEALTHY
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import HOSTS, LOCKED_HOSTS, NOT_PROVEN, OptionGroup
 
 NOTHING = "nothing to do: the store has the records of all overlays in use"
 
 
 @cluster_task(
-    name="store-rebuild",
-    help={"yes": "don't ask before the store is written to"},
+    name="store-rebuild", section=Section.STORE, help={"yes": "don't ask before the store is written to"}
 )
 def store_rebuild(
     c: FleetContext,
@@ -87,7 +86,7 @@ def _is_there(facts: FleetFacts) -> bool:
     return all(isinstance(engine, Engine) and engine.network(facts.fleet.network.name) for engine in engines)
 
 
-@cluster_task(name="store-status", only_looks=True)
+@cluster_task(name="store-status", section=Section.STORE, only_looks=True)
 def store_status(
     c: FleetContext,
     hosts: OptionGroup = HOSTS,
@@ -110,6 +109,7 @@ def store_status(
 
 @cluster_task(
     name="store-backup",
+    section=Section.STORE,
     help={"file": "the file to write; an existing one is not replaced", "force": "replace an existing file"},
     positional=["file"],
 )
@@ -143,7 +143,7 @@ def _saved(session: Session) -> Backup:
     return backup_save.save(session)
 
 
-@cluster_task(name="store-backups", only_looks=True)
+@cluster_task(name="store-backups", section=Section.STORE, only_looks=True)
 def store_backups(
     c: FleetContext,
     hosts: OptionGroup = HOSTS,
@@ -167,6 +167,7 @@ def store_backups(
 
 @cluster_task(
     name="store-restore",
+    section=Section.STORE,
     help={
         "file": "a file that store-backup wrote, a Consul snapshot, or HOST:NAME as store-backups lists it",
         "yes": "don't ask",

@@ -26,16 +26,14 @@ from overweave.remote.steps import Plan
 
 from . import fleet, output_files
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import HOSTS, LOCKED_HOSTS, OptionGroup
 from .overlay import asking, conclude, show_plan
 
 KEY = "SWMKEY-1-"
 
 
-@cluster_task(
-    name="rotate-gossip-key",
-)
+@cluster_task(name="rotate-gossip-key", section=Section.STORE)
 def rotate_gossip_key(
     c: FleetContext,
     hosts: OptionGroup = LOCKED_HOSTS,
@@ -63,6 +61,7 @@ def rotate_gossip_key(
 
 @cluster_task(
     name="rotate-certificates",
+    section=Section.CHANGE,
     help={"yes": "don't ask before containers stop", "dry-run": "print the plan of the first round and end"},
 )
 def rotate_certificates(
@@ -134,7 +133,9 @@ def rotate_certificates(
         conclude(done.matrix, files, progress, changed=bool(plan), plan=data.plan(plan)["stages"])
 
 
-@cluster_task(name="store-token", help={"file": "the file to write"}, positional=["file"])
+@cluster_task(
+    name="store-token", section=Section.STORE, help={"file": "the file to write"}, positional=["file"]
+)
 def store_token(c: FleetContext, file: str, hosts: OptionGroup = HOSTS) -> None:
     """
     Write the store's management token into a file.

@@ -23,7 +23,7 @@ from overweave.overlay.session import Session
 from . import fleet
 from . import session as run
 from .engines import outcome
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, NOT_PROVEN, OptionGroup
 
 DEAD = {"dead": "the host is gone for good: don't ask it"}
@@ -31,6 +31,7 @@ DEAD = {"dead": "the host is gone for good: don't ask it"}
 
 @cluster_task(
     name="store-add-server",
+    section=Section.STORE,
     help={"host": "a host without a server, or several with commas"},
     positional=["host"],
 )
@@ -64,7 +65,10 @@ def store_add_server(
 
 
 @cluster_task(
-    name="store-remove-server", help=DEAD | {"host": "a host that has a server"}, positional=["host"]
+    name="store-remove-server",
+    section=Section.STORE,
+    help=DEAD | {"host": "a host that has a server"},
+    positional=["host"],
 )
 def store_remove_server(
     c: FleetContext,
@@ -100,6 +104,7 @@ def store_remove_server(
 
 @cluster_task(
     name="store-replace-server",
+    section=Section.STORE,
     help=DEAD
     | {
         "host": "a host that has a server",
@@ -147,6 +152,7 @@ def store_replace_server(
 
 @cluster_task(
     name="store-upgrade",
+    section=Section.STORE,
     help={"image": "image of the new Consul (default: `store: image:` of the inventory)"},
 )
 def store_upgrade(
@@ -188,6 +194,7 @@ def store_upgrade(
 
 @cluster_task(
     name="store-recover-quorum",
+    section=Section.STORE,
     help={"from": "the host whose server survives: the one with the most data"},
 )
 def store_recover_quorum(

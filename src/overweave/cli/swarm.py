@@ -20,14 +20,12 @@ from overweave.remote.apply.run import apply
 from . import overlay
 from . import session as run
 from .engines import outcome
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import HOSTS, LOCKED_HOSTS, NOT_PROVEN, OptionGroup
 from .store_secrets import new_file, read_secret, renew, write_secret
 
 
-@cluster_task(
-    name="rotate-join-tokens",
-)
+@cluster_task(name="rotate-join-tokens", section=Section.SWARM)
 def rotate_join_tokens(
     c: FleetContext,
     hosts: OptionGroup = LOCKED_HOSTS,
@@ -53,7 +51,9 @@ def rotate_join_tokens(
     )
 
 
-@cluster_task(name="swarm-unlock-key", help={"file": "the file to write"}, positional=["file"])
+@cluster_task(
+    name="swarm-unlock-key", section=Section.SWARM, help={"file": "the file to write"}, positional=["file"]
+)
 def swarm_unlock_key(c: FleetContext, file: str, hosts: OptionGroup = HOSTS) -> None:
     """
     Write the key that unlocks the swarm's managers into a file.
@@ -73,6 +73,7 @@ def swarm_unlock_key(c: FleetContext, file: str, hosts: OptionGroup = HOSTS) -> 
 
 @cluster_task(
     name="unlock-swarm",
+    section=Section.SWARM,
     help={"key": "file with the key (default: ask an unlocked manager)"},
 )
 def unlock_swarm(
@@ -100,9 +101,7 @@ def unlock_swarm(
         run.show(shown, data.plan(plan), json)
 
 
-@cluster_task(
-    name="rotate-unlock-key",
-)
+@cluster_task(name="rotate-unlock-key", section=Section.SWARM)
 def rotate_unlock_key(
     c: FleetContext,
     hosts: OptionGroup = LOCKED_HOSTS,

@@ -6,7 +6,7 @@ from invoke.exceptions import Exit
 
 from . import output_files
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import HOSTS, OptionGroup
 
 BROKEN = 1
@@ -14,6 +14,8 @@ BROKEN = 1
 
 
 @cluster_task(
+    section=Section.INSPECT,
+    featured=3,
     help={
         "source": "a container: its name, the beginning of its id, its Compose service, or HOST:NAME",
         "target": "the container that the packet goes to, named in the same way or by an alias; or a service",

@@ -16,7 +16,7 @@ from overweave.remote.steps import Plan
 
 from . import fleet, output_files
 from . import session as run
-from .executor import FleetContext, cluster_task
+from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
 from .overlay import asking, conclude
 from .store_secrets import renew
@@ -24,6 +24,7 @@ from .store_secrets import renew
 
 @cluster_task(
     name="leave-tunnel",
+    section=Section.TUNNEL,
     help={"batch": "how many hosts move at once, as in 5 or 25%, with a proof after each batch (default: 1)"},
 )
 def leave_tunnel(
@@ -71,7 +72,7 @@ def leave_tunnel(
         conclude(matrix, files, progress, changed=True, plan=data.plan(plan)["stages"])
 
 
-@cluster_task(name="rotate-tunnel-keys")
+@cluster_task(name="rotate-tunnel-keys", section=Section.TUNNEL)
 def rotate_tunnel_keys(
     c: FleetContext, hosts: OptionGroup = LOCKED_HOSTS, dry_run: bool = False, json: str | None = None
 ) -> None:

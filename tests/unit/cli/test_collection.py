@@ -4,23 +4,15 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from importlib import import_module
 from pathlib import Path
 
 import pytest
-from invoke.collection import Collection
 from invoke.context import Context
 
 from overweave.cli import catalogue, runbook
-from overweave.cli.collection import TASKS, catalogue_text, collect
+from overweave.cli.collection import catalogue_text, collect
 
 ROOT = Path(__file__).parents[3]
-
-
-@pytest.mark.parametrize("module", TASKS)
-def test_each_task_is_listed_with_its_module(module):
-    tasks = Collection.from_module(import_module(f"overweave.cli.{module}")).tasks.values()
-    assert sorted(task.name for task in tasks) == sorted(TASKS[module])
 
 
 def test_the_catalogue_is_that_of_the_code():

@@ -5,12 +5,14 @@ from __future__ import annotations
 import io
 from pathlib import Path
 
+import fabric
 import pytest
 from rich.text import Text
 from tests.unit.cli.test_mistakes import run, stock
 
 from overweave.cli import called_as, habits, help
 from overweave.cli.collection import collect
+from overweave.cli.executor import Section
 from overweave.cli.report import terminal
 from overweave.cli.report.hanging import Hanging
 
@@ -68,14 +70,17 @@ def test_commands_come_first_and_every_task_has_its_group():
     status, out, _ = run()
     assert status == 0
     assert out.splitlines()[2] == "Start here:"
-    groups = help.groups(collect(ROOT).task_names)
-    assert list(groups["Start here"])[1] == "deploy-overlay"
-    assert help.OTHERS not in groups
-    assert sum(map(len, groups.values())) == len(collect(ROOT).task_names)
+    tasks = collect(ROOT)
+    sections = help.sections(tasks, tasks.task_names)
+    assert sections[Section.START][1] == "deploy-overlay"
+    assert Section.OTHERS not in sections
+    assert sum(map(len, sections.values())) == len(tasks.task_names)
 
 
 def test_a_task_of_a_user_is_listed_too():
-    assert help.groups(["status", "mine"])[help.OTHERS] == ["mine"]
+    tasks = collect(ROOT)
+    tasks.add_task(fabric.task(lambda c: None), "mine")
+    assert help.sections(tasks, tasks.task_names)[Section.OTHERS] == ["mine"]
 
 
 @pytest.mark.parametrize(

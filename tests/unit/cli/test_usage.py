@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -51,6 +52,23 @@ def test_prose_is_wrapped_and_examples_are_left():
     assert list(help.prose(told, 13, "  ")) == [
         *("  Head.", "", "  One two", "  three four.", "", "  Example: fab it --with a-long-value", "")
     ]
+
+
+@pytest.mark.parametrize("program", ["fab", "overweave"])
+def test_the_bare_command_fits_one_screen_and_the_list_has_the_rest(program):
+    def shown(*words):
+        return subprocess.check_output((FAB.with_name(program), *words), cwd=ROOT, text=True)
+
+    def names(text):
+        return set(re.findall(r"^  ([a-z][a-z.-]+)  ", text, re.MULTILINE))
+
+    screen, whole = shown(), shown("--list")
+    assert len(screen.splitlines()) < 24, "the prompt needs a line, too"
+    assert max(map(len, (screen + whole + shown("--help")).splitlines())) <= 80
+    assert {"deploy-overlay", "status", "repair", "add-host", "destroy-overlay"} <= names(screen)
+    assert not [name for name in names(screen) if "store" in name or "consul" in name]
+    assert f"`{program} --list` shows all tasks" in screen
+    assert names(whole) == set(collect(ROOT).task_names)
 
 
 def test_general_help_says_where_the_tasks_are():
