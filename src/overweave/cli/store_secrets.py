@@ -9,18 +9,17 @@ from rich.text import Text
 
 from overweave.backends.cluster_store import gossip_key
 from overweave.backends.cluster_store.gather import gather_for_consul
-from overweave.backends.swarm import rotate as of_swarm
+from overweave.backends.cluster_store.rotate_certificates import prepare, rotate
+from overweave.backends.swarm.rotate import certificates
 from overweave.cli.report import data, text
 from overweave.core.command import Secret
 from overweave.core.errors import Refused, UsageError
 from overweave.core.files import write_atomically
 from overweave.overlay import changes
-from overweave.overlay import deploy as pipeline
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.place import refuse_without_network
-from overweave.overlay.session import Session, refuse_without_consul
+from overweave.overlay.session import Session
 from overweave.overlay.tunnel.keys import replace_keys
-from overweave.remote import certificates
 from overweave.remote.apply.run import apply
 from overweave.remote.steps import Plan
 
@@ -98,11 +97,11 @@ def rotate_certificates(
     ) as session:
         facts = gather_facts(session)
         keys = replace_keys(facts)
-        if session.fleet.in_swarm or keys:
+        if session.fleet.managers or keys:
             # Begin nothing that could not be proven afterwards.
             refuse_without_network(session, facts)
-        if session.fleet.in_swarm:
-            plan = Plan(keys.stages + of_swarm.certificates(facts).stages)
+        if session.fleet.managers:
+            plan = Plan(keys.stages + certificates(facts).stages)
             shown = text.plan(plan, session.fleet.names)
             if dry_run:
                 run.show(shown, data.plan(plan), json)
@@ -110,27 +109,14 @@ def rotate_certificates(
             text.console(stderr=files.on_stdout).print(shown)
             apply(plan, changes.world(session))
             matrix = changes.proven(session, gather_facts(session))
-            conclude(matrix, files, progress, changed=True, plan=data.plan(plan)["stages"])
-            return
-        if keys and session.fleet.store.in_etcd:
-            progress("", "`fab rotate-tunnel-keys` replaces the keys of the tunnel alone")
-        refuse_without_consul(session.fleet)
-        gossip_key.refuse_part(facts)
-        session.taking_over = certificates.new_authority(certificates.now())
-        if dry_run:
-            show_plan(session, json, batch=batches, then=keys)
-            return
-        done = pipeline.deploy(
-            session, batch=batches, before=asking(session, yes=yes, stderr=files.on_stdout)
-        )
-        assert done.matrix is not None
-        plan = done.plan
-        if keys and not done.matrix.failed:
-            # The deployment may have changed what the tunnels know of each other.
-            keys = replace_keys(done.facts)
-            apply(keys, changes.world(session))
-            plan = Plan(plan.stages + keys.stages)
-        conclude(done.matrix, files, progress, changed=bool(plan), plan=data.plan(plan)["stages"])
+        else:
+            prepare(session, facts, tunnel=bool(keys))
+            if dry_run:
+                show_plan(session, json, batch=batches, then=keys)
+                return
+            ask = asking(session, yes=yes, stderr=files.on_stdout)
+            plan, matrix = rotate(session, batches, ask, tunnel=bool(keys))
+        conclude(matrix, files, progress, changed=bool(plan), plan=data.plan(plan)["stages"])
 
 
 @cluster_task(

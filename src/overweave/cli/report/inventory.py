@@ -116,9 +116,9 @@ def _host_section(
     yield from _advertise(host, advertise, facts.hosts[host.name].reached_at)
     settled_host = settled.host(host.name)
     carries = "a server of the cluster store"
-    yield from _mark("store", host.store, settled_host.store and not settled.in_swarm, carries)
+    yield from _mark("store", host.store, settled_host.store and not settled.managers, carries)
     yield from _mark(
-        "manager", host.manager, settled_host.manager and settled.in_swarm, "a manager of the swarm"
+        "manager", host.manager, settled_host.manager and bool(settled.managers), "a manager of the swarm"
     )
     if host.endpoint:
         yield from _with_remark(
@@ -219,8 +219,8 @@ def _store_section(wanted: Fleet, settled: Fleet) -> Iterator[str]:
         for key, (value, remark) in keys.items():
             yield from _with_remark(f"  {key}: {_yaml_value(value)}", remark)
         return
-    mark = "" if settled.in_swarm else f"{len(settled.servers)} of {len(settled.hosts)} hosts carry one"
-    none = "a swarm has none; " if settled.in_swarm else ""
+    mark = "" if settled.managers else f"{len(settled.servers)} of {len(settled.hosts)} hosts carry one"
+    none = "a swarm has none; " if settled.managers else ""
     yield from _with_remark("# store:", f"{none}docs/cluster-store/store.md")
     yield from _with_remark(f"#   kind: {used.kind}", "what all engines can have")
     yield from _with_remark(f"#   image: {used.image}", "hosts without a registry: see `images`")
@@ -266,9 +266,9 @@ def _swarm_section(wanted: Fleet, settled: Fleet) -> Iterator[str]:
         yield "swarm:"
         yield from (f"  {key}: {_yaml_value(value)}" for key, value in keys.items())
         return
-    used = f"{len(settled.managers)} of {len(settled.hosts)} hosts are managers" if settled.in_swarm else ""
+    used = f"{len(settled.managers)} of {len(settled.hosts)} hosts are managers" if settled.managers else ""
     yield from _with_remark(
-        "# swarm:", "docs/swarm.md" if settled.in_swarm else "not used by a store; docs/swarm.md"
+        "# swarm:", "docs/swarm.md" if settled.managers else "not used by a store; docs/swarm.md"
     )
     yield from _with_remark(f"#   managers: {len(settled.managers) or 3}", used or "an odd number")
     yield from _with_remark("#   port: 4789", "UDP, of VXLAN; another one needs Docker 19.03")
