@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from overweave.backends import choice as backend
+from overweave.backends import choice
 from overweave.backends.choice import Abilities
 from overweave.cli.report import data, text
 from overweave.core.errors import Refused
@@ -10,9 +10,9 @@ from overweave.overlay.gather import gather_facts
 from overweave.overlay.preflight import advisories
 from overweave.overlay.preflight.engine_settings import FORBIDDING_SWARM
 
-from . import session as run
 from .executor import FleetContext, Section, cluster_task
 from .options import HOSTS, OptionGroup
+from .session import open_session, show
 
 
 @cluster_task(section=Section.INSPECT, only_looks=True)
@@ -30,10 +30,10 @@ def backends(
 
     Example: fab backends -H host1,host2
     """
-    with run.session(c, **hosts, goes_on=True) as session:
+    with open_session(c, **hosts, goes_on=True) as session:
         facts = session.look(lambda: gather_facts(session))
-        abilities = backend.abilities(session.fleet, facts.hosts, advisories.engines(facts))
-        run.show(text.backends(abilities), data.backends(abilities), json, session.not_asked)
+        abilities = choice.abilities(session.fleet, facts.hosts, advisories.engines(facts))
+        show(text.backends(abilities), data.backends(abilities), json, session.not_asked)
         if not abilities.fits:
             raise _refused(abilities)
 

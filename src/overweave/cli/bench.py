@@ -17,9 +17,9 @@ from overweave.overlay.session import Session
 from overweave.remote.steps import Stage, make_plan
 
 from . import output_files
-from . import session as run
 from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
+from .session import confirm, open_session, show
 
 FAILED = 1
 SECONDS = (0.1, 60.0)
@@ -77,10 +77,10 @@ def bench_overlay(
     )  # fmt: skip
     output_files.wanted(json=json)
     only_looks = dry_run or not (tune or untune)
-    with run.session(c, **hosts, task="bench-overlay", only_looks=only_looks, network=network) as session:
+    with open_session(c, **hosts, task="bench-overlay", only_looks=only_looks, network=network) as session:
         if untune:
             plan = untuning.make_untuning(session, session.fleet.names)
-            run.show(text.plan(plan, session.fleet.names), data.plan(plan), json)
+            show(text.plan(plan, session.fleet.names), data.plan(plan), json)
             if not dry_run:
                 untuning.untune(session, plan)
         elif tune:
@@ -94,24 +94,24 @@ def _tune(session: Session, bench: Bench, json: str | None, *, dry_run: bool, ye
     plan = make_plan(*(Stage(f"try {kind}", tuple(steps)) for kind, steps in settings.items()))
     shown = text.plan(plan, session.fleet.names)
     if dry_run:
-        run.show(shown, data.plan(plan), json)
+        show(shown, data.plan(plan), json)
         return
     if plan:
         text.console(stderr=json == output_files.STDOUT).print(shown)
-        run.confirm(QUESTION, yes=yes)
+        confirm(QUESTION, yes=yes)
     before = bench.measure(settings)
     if before.failed:
         session.progress("", "nothing is tried on an overlay that fails: `fab validate-overlay` says why")
         _conclude(before, json)
     trials = [bench.tune(kind, steps) for kind, steps in settings.items()]
     after = bench.measure(settings) if any(trial.kept for trial in trials) else before
-    run.show(tuning_text.tuning(before, trials, after), bench_data.tuning(before, trials, after), json)
+    show(tuning_text.tuning(before, trials, after), bench_data.tuning(before, trials, after), json)
     if after.failed:
         raise Exit(code=FAILED)
 
 
 def _conclude(result: Benchmark, json: str | None) -> None:
-    run.show(bench_text.benchmark(result), bench_data.benchmark(result), json)
+    show(bench_text.benchmark(result), bench_data.benchmark(result), json)
     if result.failed:
         raise Exit(code=FAILED)
 

@@ -21,9 +21,10 @@ from overweave.overlay.restarts import told_of_deleted
 from overweave.remote.steps import Plan
 
 from . import fleet
-from . import session as run
 from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
+from .runner import start
+from .session import Progress, answers, confirm, fleet_of
 
 
 @cluster_task(
@@ -50,8 +51,8 @@ def destroy_overlay(
 
     Example: fab destroy-overlay -H host1,host2 --yes
     """
-    progress = run.Progress()
-    wanted = run.fleet_of(c, hosts["inventory"], progress, network=network)
+    progress = Progress()
+    wanted = fleet_of(c, hosts["inventory"], progress, network=network)
     gone = [
         _dead_host(c, name.strip(), hosts["inventory"], progress) for name in dead.split(",") if name.strip()
     ]
@@ -61,15 +62,9 @@ def destroy_overlay(
         raise UsageError("--dead names all hosts", hint="then nothing is left to remove")
     with (
         _advising_dead(wanted, names, hosts["inventory"]),
-        run.session_of(
-            c,
-            wanted,
-            **hosts.without("inventory"),
-            progress=progress,
-            task="destroy-overlay",
-            only_looks=dry_run,
-        ) as session,
+        start(c, "destroy-overlay", hosts, dry_run, progress=progress, among=wanted) as run,
     ):
+        session = run.session
         make = partial(destroy_dead.make_teardown, dead=gone)
         facts = destroy.gather_overlay(session)
         plan = make(session, facts)
@@ -84,7 +79,7 @@ def destroy_overlay(
             return
         question = [f"This removes the overlay from {_some_hosts(session.fleet)}."]
         question += [f"Continue only if {', '.join(names)} won't come back."] if names else []
-        run.confirm(" ".join([*question, *told_of_deleted(plan)]), yes=yes)
+        confirm(" ".join([*question, *told_of_deleted(plan)]), yes=yes)
         destroy.tear_down(session, plan, make)
         text.console().print(f"the overlay is removed from {_some_hosts(session.fleet)}")
         if (store := session.fleet.store).external:
@@ -94,12 +89,12 @@ def destroy_overlay(
             )
 
 
-def _dead_host(c: FleetContext, name: str, inventory: str | None, progress: run.Progress) -> Host:
+def _dead_host(c: FleetContext, name: str, inventory: str | None, progress: Progress) -> Host:
     """Raises `Refused` if it answers: all that a deployment made would stay on it."""
     wanted, known = fleet.with_host(c.host_names, name, inventory, may_be_lab=not c.own_ssh_config)
     host = known or parse_host(name)
     progress(host.name, "does it answer by ssh?")
-    if run.answers(c, replace(wanted, hosts=(host,))):
+    if answers(c, replace(wanted, hosts=(host,))):
         raise Refused("the host is not dead: it answers by ssh", host=host.name, hint="take it out of --dead")
     return host
 

@@ -25,9 +25,10 @@ from overweave.overlay.doctor.unfixable import unfixable
 from overweave.overlay.restarts import told_of_deleted
 from overweave.remote.steps import DisconnectEndpoint, Plan, RejoinNetwork, RestartEngine
 
-from . import session as run
 from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
+from .runner import start
+from .session import confirm, confirmed, open_session, show
 
 UNHEALTHY = 1
 """Exit code if the work was done and something is wrong."""
@@ -50,11 +51,11 @@ def doctor(
 
     Example: fab doctor -H host1,host2
     """
-    with run.session(c, **hosts, task="doctor", only_looks=True, goes_on=True) as session:
+    with open_session(c, **hosts, task="doctor", only_looks=True, goes_on=True) as session:
         checkup, _ = session.look(lambda: examine.examine(session))
         missing = session.not_asked or NotAsked()
         checkup = replace(checkup, faults=with_silent(checkup.faults, missing, session.fleet.control_plane))
-        run.show(text.checkup(checkup), data.checkup(checkup) | not_asked.data(missing), json)
+        show(text.checkup(checkup), data.checkup(checkup) | not_asked.data(missing), json)
         if not checkup.healthy:
             raise Exit(code=UNHEALTHY)
 
@@ -94,8 +95,8 @@ def repair(
         yes=yes,
         tell=lambda checkup: text.console(stderr=json == "-").print(text.checkup(checkup)),
     )
-    progress = run.Progress()
-    with run.session(c, **hosts, progress=progress, task="repair", only_looks=dry_run) as session:
+    with start(c, "repair", hosts, dry_run, yes, json) as run:
+        session = run.session
         if dry_run:
             checkup, facts = examine.examine(session)
             plan = doctor_repair.next_plan(session, facts, checkup, leaves.named)
@@ -106,23 +107,22 @@ def repair(
             if left:
                 count = f"{len(left)} error{'s' * (len(left) > 1)}"
                 parts.append(Text(f"`fab repair` can't fix {count}: see `fix:` above", style="bold red"))
-            run.show(Group(*parts), data.plan(plan) | {"findings": data.checkup(checkup)["findings"]}, json)
+            show(Group(*parts), data.plan(plan) | {"findings": data.checkup(checkup)["findings"]}, json)
             if left:
                 raise Exit(code=UNHEALTHY)
             return
 
-        def show(checkup: Checkup, plan: Plan) -> None:
-            shown = Group(text.checkup(checkup), text.plan(plan, session.fleet.names))
-            text.console(stderr=json == "-").print(shown)
+        def show_repair(checkup: Checkup, plan: Plan) -> None:
+            run.ask(Group(text.checkup(checkup), run.text_of(plan)))
 
         result = doctor_repair.repair(
             session,
             changes.world(session),
-            show,
-            lambda plan: run.confirm(stops(plan), yes=yes, otherwise=UNASKED),
+            show_repair,
+            lambda plan: confirm(stops(plan), yes=yes, otherwise=UNASKED),
             leaves,
         )
-        seconds = progress.seconds
+        seconds = run.progress.seconds
         steps = len(result.done.steps)
         if steps:
             failed = ", then it failed" if result.failed else ""
@@ -138,7 +138,7 @@ def repair(
         of_run = data.repair(
             result.before, result.plan, result.done, result.after, seconds, error=result.failed
         )
-        run.show(Group(headline, text.checkup(result.after)), of_run, json)
+        show(Group(headline, text.checkup(result.after)), of_run, json)
         if stopped := result.failed or result.refused:
             raise stopped
         if not result.after.healthy:
@@ -193,7 +193,7 @@ class _Leaving:
             asks = sys.stdin.isatty() and not self._yes
             if asks and not self._asked:
                 self._tell(checkup)
-            self._asked[address] = asks and run.confirmed(question_about(address, steps))
+            self._asked[address] = asks and confirmed(question_about(address, steps))
         return self.named | {address for address, said in self._asked.items() if said}
 
 

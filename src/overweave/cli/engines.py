@@ -8,7 +8,6 @@ from dataclasses import replace
 from invoke.exceptions import Exit
 from rich.text import Text
 
-from overweave.cli.report import matrix as matrix_text
 from overweave.cli.report import text
 from overweave.core.findings import Severity
 from overweave.overlay import changes, rolling_restart
@@ -20,18 +19,18 @@ from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
 from overweave.remote.steps import Plan
 
-from . import session as run
 from .executor import FleetContext
 from .options import NOT_PROVEN
 from .overlay import end_with
+from .session import Progress, confirm, open_session
 
 
 def restart_engines(
     c: FleetContext, inventory: str | None = None, *, yes: bool = False, dry_run: bool = False
 ) -> None:
     """Restart all engines in turn. Raises `Exit` at the first host after which the proof is red."""
-    progress = run.Progress()
-    with run.session(
+    progress = Progress()
+    with open_session(
         c, inventory, progress=progress, task="rolling-engine-restart", only_looks=dry_run
     ) as session:
         plans = rolling_restart.make_rolling_restart(session, gather_facts(session))
@@ -52,8 +51,8 @@ def upgrade_engines(
 ) -> None:
     """Bring all engines to the version ``to`` by a shell command, one after the other. Raises like
     `restart_engines`, and before the first host if the overlay is already red."""
-    progress = run.Progress()
-    with run.session(c, inventory, progress=progress, task="engine-upgrade", only_looks=dry_run) as session:
+    progress = Progress()
+    with open_session(c, inventory, progress=progress, task="engine-upgrade", only_looks=dry_run) as session:
         facts = gather_facts(session)
         plans = rolling_restart.make_rolling_upgrade(session, facts, by, to)
         if not plans:
@@ -66,15 +65,15 @@ def upgrade_engines(
             show(plans, session)
             return
         if any(finding.severity is not Severity.NOTE for finding in known):
-            run.confirm(f"Docker {to} brings the changes and faults above.", yes=yes)
+            confirm(f"Docker {to} brings the changes and faults above.", yes=yes)
         matrix = changes.proven(session, facts)
         if matrix.failed:
-            text.console().print(matrix_text.matrix(matrix, text.width()))
+            text.console().print(text.proof(matrix))
             end_with(matrix, progress)
         _carry_out(plans, session, progress, yes=yes)
 
 
-def _carry_out(plans: Iterable[Plan], session: Session, progress: run.Progress, *, yes: bool) -> None:
+def _carry_out(plans: Iterable[Plan], session: Session, progress: Progress, *, yes: bool) -> None:
     one_by_one(
         plans,
         act=lambda plan: apply(plan, changes.world(session)),
@@ -95,17 +94,17 @@ def one_by_one(
     *,
     act: Callable[[Plan], object],
     proven: Callable[[], Matrix],
-    progress: run.Progress,
+    progress: Progress,
     yes: bool,
 ) -> None:
     """Carry out plans that each begin by stopping a host's engine, and prove the overlay after each. Asks
     before each, unless ``yes``. Raises `Exit` at the first host after which the proof is red."""
     for plan in plans:
         first = plan.steps[0]
-        run.confirm(f"The engine of {first.host} restarts: {first}.", yes=yes)
+        confirm(f"The engine of {first.host} restarts: {first}.", yes=yes)
         act(plan)
         matrix = proven()
-        text.console().print(matrix_text.matrix(matrix, text.width()))
+        text.console().print(text.proof(matrix))
         if matrix.failed:
             raise Exit(
                 f"overweave: not green after {first.host}: the other hosts were not touched", code=NOT_PROVEN

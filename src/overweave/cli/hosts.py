@@ -6,18 +6,17 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from rich.console import Group, RenderableType
+from rich.console import Group
 from rich.text import Text
 
 from overweave.backends.swarm.succession import promoted
 from overweave.cli.report import data, text
-from overweave.cli.report import hosts as host_data
-from overweave.cli.report import matrix as matrix_text
+from overweave.cli.report.hosts import change
 from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Fleet, Host
 from overweave.hosts import add, remove, remove_dead
-from overweave.hosts import replace as hosts_replace
 from overweave.hosts.change import Change
+from overweave.hosts.replace import make_replace, swap
 from overweave.inventory.decode import decode_text
 from overweave.inventory.hosts_option import parse_host
 from overweave.inventory.yaml_text import lines_of
@@ -27,11 +26,12 @@ from overweave.remote.facts.parsing import ip
 from overweave.remote.steps import LeaveNetwork, Plan, RestartEngine
 
 from . import fleet
-from . import session as run
 from .executor import FleetContext, Section, cluster_task
 from .inventory_file import file_of
 from .options import GONE, LOCKED_HOSTS, OptionGroup
 from .overlay import end_with
+from .runner import Run, start
+from .session import Progress, answers, show
 
 
 @cluster_task(
@@ -67,33 +67,22 @@ def add_host(
             f"add-host {host}: the inventory has no host {', '.join(missing)}",
             hint="write it under `hosts:` of the inventory first, or name all hosts with -H",
         )
-    progress = run.Progress()
-    with run.session_of(
-        c,
-        wanted,
-        **hosts.without("inventory"),
-        progress=progress,
-        task="add-host",
-        only_looks=dry_run,
-    ) as session:
-        order = session.fleet.names
+    with start(c, "add-host", hosts, dry_run, yes, json, among=wanted) as run:
         if dry_run:
-            plan = add.make_add(session, names)
-            run.show(text.plan(plan, order), data.plan(plan), json)
+            run.show_plan(add.make_add(run.session, names))
             return
 
         def before(plan: Plan) -> None:
             if plan:
-                text.console(stderr=json == "-").print(text.plan(plan, order))
-            if stops := _stops(plan):
-                run.confirm(f"These stop for a moment: {stops}.", yes=yes)
+                stops = _stops(plan)
+                run.ask(run.text_of(plan), stops and f"These stop for a moment: {stops}.")
 
-        result = add.add(session, names, before)
+        result = add.add(run.session, names, before)
         listed = ", ".join(names)
         done = (
             f"added: {listed}" if result.plan else f"nothing to do: {listed} carries all of it, and is proven"
         )
-        _conclude("host-added", names, result, progress, json, done=done)
+        _conclude(run, "host-added", names, result, done)
 
 
 @cluster_task(
@@ -137,21 +126,14 @@ def remove_host(
     _check_address(address, dead=dead)
     wanted_host = known or parse_host(host)
     rest = replace(wanted, hosts=tuple(other for other in wanted.hosts if other != known))
-    progress = run.Progress()
+    progress = Progress()
     if dead:
         _refuse_none(rest, wanted_host)
         progress(wanted_host.name, "does it answer by ssh?")
         _refuse_alive(c, wanted, wanted_host)
     among = rest if dead else replace(rest, hosts=(*rest.hosts, wanted_host)) if known is None else wanted
-    with run.session_of(
-        c,
-        among,
-        **hosts.without("inventory"),
-        progress=progress,
-        task="remove-host",
-        only_looks=dry_run,
-    ) as session:
-        order = among.names
+    with start(c, "remove-host", hosts, dry_run, yes, json, progress, among=among) as run:
+        session = run.session
         untuning = Plan() if dead else make_untuning(session, [wanted_host.name])
         if dry_run:
             plan, _ = (
@@ -160,16 +142,14 @@ def remove_host(
                 else remove.make_leave(session, wanted_host.name, disconnect=disconnect)
             )
             plan = Plan(untuning.stages + plan.stages)
-            run.show(text.plan(plan, order), data.plan(plan), json)
+            show(text.plan(plan, among.names), data.plan(plan), json)
             return
 
         def before(plan: Plan) -> None:
             plan = Plan(untuning.stages + plan.stages)
-            if not plan:
-                return
-            text.console(stderr=json == "-").print(text.plan(plan, order))
-            run.confirm(_question(wanted_host.name, plan, dead=dead), yes=yes)
-            untune(session, untuning)
+            if plan:
+                run.ask(text.plan(plan, among.names), _question(wanted_host.name, plan, dead=dead))
+                untune(session, untuning)
 
         result = (
             remove_dead.forget(session, wanted_host.name, known, before, address=address)
@@ -187,9 +167,7 @@ def remove_host(
             # Otherwise the next deployment demotes it.
             new = [name for name in promoted(result.plan) if not wanted.host(name).manager]
             done += "".join(f"; set `manager: true` for {name}, which took its place" for name in new)
-        _conclude(
-            "host-removed", (wanted_host.name,), result, progress, json, done=done + _to_remove(file, known)
-        )
+        _conclude(run, "host-removed", (wanted_host.name,), result, done + _to_remove(file, known))
 
 
 @cluster_task(
@@ -227,30 +205,18 @@ def replace_host(
             hint="the new machine takes the old one's name: give it its address there",
         )
     _refuse_none(replace(wanted, hosts=tuple(h for h in wanted.hosts if h != known)), known)
-    progress = run.Progress()
-    with run.session_of(
-        c,
-        wanted,
-        **hosts.without("inventory"),
-        progress=progress,
-        task="replace-host",
-        only_looks=dry_run,
-    ) as session:
-        order = session.fleet.names
+    with start(c, "replace-host", hosts, dry_run, yes, json, among=wanted) as run:
         if dry_run:
-            gone, added, _ = hosts_replace.make_replace(session, known.name, address=address)
-            plan = Plan(gone.stages + added.stages)
-            run.show(text.plan(plan, order), data.plan(plan), json)
+            gone, added, _ = make_replace(run.session, known.name, address=address)
+            run.show_plan(Plan(gone.stages + added.stages))
             return
 
         def before(plan: Plan) -> None:
-            if not plan:
-                return
-            text.console(stderr=json == "-").print(text.plan(plan, order))
-            run.confirm(_question(known.name, plan, dead=True), yes=yes)
+            if plan:
+                run.ask(run.text_of(plan), _question(known.name, plan, dead=True))
 
-        result = hosts_replace.swap(session, known.name, before, address=address)
-        _conclude("host-replaced", (known.name,), result, progress, json, done=f"replaced: {known.name}")
+        result = swap(run.session, known.name, before, address=address)
+        _conclude(run, "host-replaced", (known.name,), result, f"replaced: {known.name}")
 
 
 def _fleet(c: FleetContext, inventory: str | None, network: str | None, names: Sequence[str]) -> Fleet:
@@ -280,7 +246,7 @@ def _refuse_none(rest: Fleet, host: Host) -> None:
 def _refuse_alive(c: FleetContext, wanted: Fleet, host: Host) -> None:
     """Refuse if we can still log in to the host: it can be cleaned up, and if we only forgot it, everything
     would stay on it."""
-    if run.answers(c, replace(wanted, hosts=(host,))):
+    if answers(c, replace(wanted, hosts=(host,))):
         raise Refused(
             "the host is not dead: it answers by ssh",
             host=host.name,
@@ -325,13 +291,9 @@ def _to_remove(file: Path | None, known: Host | None) -> str:
     return f"; remove {which} of {file}, which name{'s' * (lines.first == lines.last)} it"
 
 
-def _conclude(
-    kind: str, names: tuple[str, ...], result: Change, progress: run.Progress, json: str | None, *, done: str
-) -> None:
-    report_data = host_data.change(kind, names, result.address, result.plan, result.matrix, progress.seconds)
-    parts: list[RenderableType] = []
+def _conclude(run: Run, kind: str, names: tuple[str, ...], result: Change, done: str) -> None:
+    values = change(kind, names, result.address, result.plan, result.matrix, run.progress.seconds)
+    proof = [] if result.matrix is None else [text.proof(result.matrix)]
+    run.show(Group(*proof, Text(done)), values)
     if result.matrix is not None:
-        parts.append(matrix_text.matrix(result.matrix, text.width()))
-    run.show(Group(*parts, Text(done)), report_data, json)
-    if result.matrix is not None:
-        end_with(result.matrix, progress)
+        end_with(result.matrix, run.progress)

@@ -13,8 +13,8 @@ from overweave.core.files import write_atomically
 from overweave.inventory.schema import schema
 
 from . import fleet, output_files
-from . import session as run
 from .executor import FleetContext, Section, cluster_task
+from .session import open_session, show
 
 FILE = "inventory/overweave.yml"
 
@@ -54,7 +54,7 @@ def init(
             f"{path} is there already",
             hint="name another file, add --replace, or take - to see what would be written",
         )
-    with run.session(c, inventory, accept_new_host_keys=accept_new_host_keys) as session:
+    with open_session(c, inventory, accept_new_host_keys=accept_new_host_keys) as session:
         wanted = session.fleet
         if wanted.networks is not None:
             raise UsageError(
@@ -93,7 +93,7 @@ def show_inventory(c: FleetContext, inventory: str | None = None, json: str | No
     """
     read = fleet.read(c.host_names, inventory, may_be_lab=not c.own_ssh_config)
     chosen = read.choose(c.host_names)
-    run.show(
+    show(
         given_inventory.given_text(read, chosen),
         given_inventory.given_data(read, chosen),
         json,

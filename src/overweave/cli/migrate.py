@@ -5,16 +5,16 @@ from __future__ import annotations
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from overweave.cli.report import matrix as matrix_text
 from overweave.cli.report import text
 from overweave.core.errors import UsageError
 from overweave.core.model import CONSUL, SWARM
 from overweave.overlay.session import Session
 
-from . import session as run
 from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
 from .overlay import end_with
+from .runner import start
+from .session import Progress, confirm, open_session, show
 
 DONE = {
     SWARM: "all hosts are in the swarm, and the store still exists: `fab migrate --finish` removes it, "
@@ -62,20 +62,17 @@ def migrate(
             f"--to {to}: there is no such move" if to and not finish else "say either --to or --finish",
             hint=f"take --to {SWARM}, or --to {CONSUL} for the way back, or --finish",
         )
-    progress = run.Progress()
-    with run.session(
-        c, **hosts, progress=progress, task="migrate", only_looks=dry_run, network=network
-    ) as session:
+    with start(c, "migrate", hosts, dry_run, yes, json, network=network) as run:
         if finish:
-            take_away(session, progress, json, dry_run=dry_run, yes=yes)
+            take_away(run.session, run.progress, json, dry_run=dry_run, yes=yes)
         else:
-            move(session, to, progress, json, dry_run=dry_run, yes=yes)
+            move(run.session, to, run.progress, json, dry_run=dry_run, yes=yes)
 
 
 def move(
     session: Session,
     to: str,
-    progress: run.Progress,
+    progress: Progress,
     json: str | None = None,
     *,
     dry_run: bool = False,
@@ -83,35 +80,35 @@ def move(
 ) -> None:
     """Show the turns, ask, and carry them out. Raises `Exit` if a proof is red."""
     from overweave.cli.report import migrate_data, migrate_text
-    from overweave.hosts.migrate import run as migrate_run
+    from overweave.hosts.migrate.run import carry_out, make_migration
     from overweave.hosts.migrate.turn import Turn
 
-    migration = migrate_run.make_migration(session, to)
+    migration = make_migration(session, to)
     shown = migrate_text.turns(migration.findings, migration.turns, session.fleet.names)
     if dry_run:
-        run.show(shown, migrate_data.planned(to, migration.findings, migration.turns), json)
+        show(shown, migrate_data.planned(to, migration.findings, migration.turns), json)
         return
     text.console(stderr=json == "-").print(shown)
     if stops := [f"{name} on {turn.host}" for turn in migration.turns for name in turn.stops]:
-        run.confirm(f"These containers stop, when their host's turn comes: {', '.join(stops)}.", yes=yes)
+        confirm(f"These containers stop, when their host's turn comes: {', '.join(stops)}.", yes=yes)
     hosts = [turn.host for turn in migration.turns if turn.host]
 
     def before(turn: Turn) -> None:
         if turn.host in hosts:
             progress(turn.host, f"moving this host: {hosts.index(turn.host) + 1} of {len(hosts)}")
 
-    matrix = migrate_run.carry_out(session, migration, before)
-    parts: list[RenderableType] = [matrix_text.matrix(matrix, text.width())] if matrix else []
+    matrix = carry_out(session, migration, before)
+    parts: list[RenderableType] = [text.proof(matrix)] if matrix else []
     if migration.turns:
         parts.append(Text(DONE[to]))
-    run.show(Group(*parts), migrate_data.moved(to, migration.turns, matrix, progress.seconds), json)
+    show(Group(*parts), migrate_data.moved(to, migration.turns, matrix, progress.seconds), json)
     if matrix is not None:
         end_with(matrix, progress)
 
 
 def take_away(
     session: Session,
-    progress: run.Progress,
+    progress: Progress,
     json: str | None = None,
     *,
     dry_run: bool = False,
@@ -119,18 +116,18 @@ def take_away(
 ) -> None:
     """Show the plan, ask, and remove the store. Raises `Exit` if the proof is red."""
     from overweave.cli.report import migrate_data
-    from overweave.hosts.migrate import run as migrate_run
+    from overweave.hosts.migrate.run import finish_migration, make_finish
 
-    plan = migrate_run.make_finish(session)
+    plan = make_finish(session)
     shown = text.plan(plan, session.fleet.names)
     if dry_run or not plan:
-        run.show(shown, migrate_data.ended(plan, None, progress.seconds), json)
+        show(shown, migrate_data.ended(plan, None, progress.seconds), json)
         return
     text.console(stderr=json == "-").print(shown)
-    run.confirm("This removes the store with all its data. The fleet can't go back to it.", yes=yes)
-    matrix = migrate_run.finish_migration(session, plan)
-    report = Group(matrix_text.matrix(matrix, text.width()), Text(ENDED))
-    run.show(report, migrate_data.ended(plan, matrix, progress.seconds), json)
+    confirm("This removes the store with all its data. The fleet can't go back to it.", yes=yes)
+    matrix = finish_migration(session, plan)
+    report = Group(text.proof(matrix), Text(ENDED))
+    show(report, migrate_data.ended(plan, matrix, progress.seconds), json)
     end_with(matrix, progress)
 
 
@@ -138,8 +135,8 @@ def leave_store(
     c: FleetContext, inventory: str | None = None, *, yes: bool = False, dry_run: bool = False
 ) -> None:
     """Move all hosts to a swarm, and then remove the store. Raises `Exit` if a proof is red."""
-    progress = run.Progress()
-    with run.session(
+    progress = Progress()
+    with open_session(
         c, inventory, progress=progress, task="leave-cluster-store", only_looks=dry_run
     ) as session:
         move(session, SWARM, progress, dry_run=dry_run, yes=yes)

@@ -8,9 +8,9 @@ from overweave.networks.declared.plan import Reconciliation
 from overweave.remote.steps import LeaveNetwork, RemoveNetwork
 
 from . import output_files
-from . import session as run
 from .executor import FleetContext, Section, cluster_task
 from .options import HOSTS, LOCKED_HOSTS, NOT_PROVEN, OptionGroup
+from .session import Progress, confirm, open_session, show, write
 
 NOTHING = "nothing to do: all listed networks are as wanted"
 
@@ -43,16 +43,15 @@ def apply_networks(
     """
     # Here, and not above: every other command would wait for these imports at its start.
     from overweave.cli.report import declared_networks_data, declared_networks_text, text
-    from overweave.cli.report import matrix as matrix_text
-    from overweave.networks.declared import run as declared_run
+    from overweave.networks.declared import run
 
     files = output_files.wanted(json=json)
-    progress = run.Progress()
-    with run.session(c, **hosts, progress=progress, task="apply-networks", only_looks=dry_run) as session:
+    progress = Progress()
+    with open_session(c, **hosts, progress=progress, task="apply-networks", only_looks=dry_run) as session:
         names = session.fleet.names
         if dry_run:
-            reconciliation, _ = declared_run.decide(session, declared_run.gather(session), replaces=replace)
-            run.show(
+            reconciliation, _ = run.decide(session, run.gather(session), replaces=replace)
+            show(
                 declared_networks_text.decided(reconciliation, names),
                 declared_networks_data.decided(reconciliation),
                 json,
@@ -66,13 +65,13 @@ def apply_networks(
             else:
                 console.print(*declared_networks_text.waiting(reconciliation), NOTHING, sep="\n")
             if losses := _what_ends(reconciliation):
-                run.confirm(losses, yes=yes)
+                confirm(losses, yes=yes)
 
-        outcome = declared_run.apply_networks(session, replaces=replace, before=ask)
+        outcome = run.apply_networks(session, replaces=replace, before=ask)
         for matrix in outcome.proofs.values():
-            text.console(stderr=files.on_stdout).print(matrix_text.matrix(matrix, text.width()))
+            text.console(stderr=files.on_stdout).print(text.proof(matrix))
         if json:
-            run.write(declared_networks_data.applied(outcome.first, outcome.proofs), json)
+            write(declared_networks_data.applied(outcome.first, outcome.proofs), json)
         if not outcome.green:
             progress("", "NOT proven")
             raise Exit(code=NOT_PROVEN)
@@ -129,11 +128,11 @@ def networks(
     from overweave.networks import overview
 
     files = output_files.wanted(json=json)
-    with run.session(c, **hosts, goes_on=True) as session:
+    with open_session(c, **hosts, goes_on=True) as session:
         listing = session.look(
             lambda: overview.list_networks(session, network=network, devices=tree or bool(files.files))
         )
-        run.show(
+        show(
             networks_text.networks(listing, tree=tree),
             networks_data.networks(listing),
             json,

@@ -35,11 +35,11 @@ class OptionGroup(Mapping[str, Any]):
 
 
 HOSTS = OptionGroup(inventory=None, accept_new_host_keys=False)
-"""For `session.session`: the hosts, and how ssh connects to them."""
+"""For `open_session`: the hosts, and how ssh connects to them."""
 LOCKED_HOSTS = OptionGroup(**HOSTS, wait_lock=0.0)
 """The same for tasks that lock the hosts."""
 WANTED_NETWORK = OptionGroup(network=None, subnet=None, mtu=0, backend="", encrypt=False)
-"""For `session.session`: settings that replace those of the inventory."""
+"""For `open_session`: settings that replace those of the inventory."""
 PROOF = {
     "json": "write the result as JSON to this file; - for stdout",
     "junit": "write the proof as JUnit's XML to this file, for CI; - for stdout",

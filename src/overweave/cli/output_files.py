@@ -64,9 +64,9 @@ class Reports:
         """
         # Here, and not above: every other command would wait for these imports at its start.
         from overweave.cli.report import data
-        from overweave.cli.report import matrix as matrix_text
         from overweave.cli.report.html import html
         from overweave.cli.report.junit import junit
+        from overweave.cli.report.matrix import matrix
         from overweave.cli.report.prometheus import prometheus
 
         now = datetime.now(UTC)
@@ -82,7 +82,7 @@ class Reports:
             "html": lambda: html(result, now),
         }
         if not self.on_stdout:
-            shown = matrix_text.matrix(result, terminal.width(), not_asked=silent.names)
+            shown = matrix(result, terminal.width(), not_asked=silent.names)
             terminal.console().print(Group(shown, *not_asked.lines(silent)))
         for option, target in self.files.items():
             write(option, target, writers[option]())

@@ -12,8 +12,7 @@ from overweave.cli.report import data, not_asked, text
 from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Batch
 from overweave.core.not_asked import NotAsked, were_not_asked
-from overweave.overlay import deploy as pipeline
-from overweave.overlay import restarts
+from overweave.overlay import deploy, restarts
 from overweave.overlay.doctor.silent import silent
 from overweave.overlay.layers import folded
 from overweave.overlay.proof.choice import PATIENCE, choose
@@ -21,11 +20,10 @@ from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.remote.steps import Plan, RemoveNetwork
 
-from . import fleet as choice
-from . import output_files
-from . import session as run
+from . import fleet, output_files
 from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, NOT_PROVEN, PROOF_FILES, WANTED_NETWORK, OptionGroup
+from .session import Progress, confirm, open_session, show, write
 
 
 @cluster_task(
@@ -57,16 +55,16 @@ def deploy_overlay(
 
     Example: fab deploy-overlay -H host1,host2
     """
-    batches = choice.batch(batch)
+    batches = fleet.batch(batch)
     files = output_files.wanted(**proof_files)
     if timeline == output_files.STDOUT:
         raise UsageError("--timeline can't go to standard output", hint="name a file, as in deploy.svg")
     if dry_run:
         output_files.refuse_without_proof(files, "dry-run")
-    progress = run.Progress()
+    progress = Progress()
     with (
         progress.drawn("deploy-overlay", timeline),
-        run.session(
+        open_session(
             c, **hosts, progress=progress, task="deploy-overlay", only_looks=dry_run, **wanted
         ) as session,
     ):
@@ -74,7 +72,7 @@ def deploy_overlay(
             show_plan(session, proof_files["json"], replace_network=replace_network, batch=batches)
             return
 
-        deployment = pipeline.deploy(
+        deployment = deploy.deploy(
             session,
             replace_network=replace_network,
             batch=batches,
@@ -110,7 +108,7 @@ def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], Non
         if plan:
             text.console(stderr=stderr).print(text.plan(plan, session.fleet.names))
         if question := restarts.question(plan):
-            run.confirm(question, yes=yes)
+            confirm(question, yes=yes)
 
     return ask
 
@@ -124,14 +122,14 @@ def show_plan(
     then: Plan | None = None,
 ) -> None:
     """Show what a deployment would do, and ``then`` what follows it."""
-    checked, facts = pipeline.preflight(session, replace_network=replace_network)
+    checked, facts = deploy.preflight(session, replace_network=replace_network)
     if json and not checked.passed:
-        run.write(data.preflight(checked), json)
-    plan = pipeline.make_deployment(
+        write(data.preflight(checked), json)
+    plan = deploy.make_deployment(
         session, facts, replace_network=replace_network, batch=batch, checked=checked
     )
     plan = Plan(plan.stages + then.stages) if then else plan
-    run.show(
+    show(
         text.plan(plan, session.fleet.names),
         data.plan(plan) | {"findings": data.preflight(checked)["findings"]},
         json,
@@ -141,7 +139,7 @@ def show_plan(
 def conclude(
     matrix: Matrix,
     files: output_files.Reports,
-    progress: run.Progress,
+    progress: Progress,
     missing: NotAsked | None = None,
     **more: Any,
 ) -> None:
@@ -153,7 +151,7 @@ def conclude(
     end_with(matrix, progress, were_not_asked(missing.names) if missing else "")
 
 
-def end_with(matrix: Matrix, progress: run.Progress, left_out: str = "") -> None:
+def end_with(matrix: Matrix, progress: Progress, left_out: str = "") -> None:
     """Print the result of a proof in a few words. ``left_out`` says which hosts had no part in it. Raises
     `Exit` if it is red."""
     if left_out and matrix.green:
@@ -182,15 +180,15 @@ def preflight(
 
     Example: fab preflight -H host1,host2
     """
-    progress = run.Progress()
-    with run.session(
+    progress = Progress()
+    with open_session(
         c, **hosts, progress=progress, task="preflight", only_looks=True, **wanted, goes_on=True
     ) as session:
-        result, _ = session.look(lambda: pipeline.preflight(session, replace_network=replace_network))
+        result, _ = session.look(lambda: deploy.preflight(session, replace_network=replace_network))
         missing = session.not_asked or NotAsked()
         unanswered = silent(missing, session.fleet.control_plane)
         whole = replace(result, findings=tuple(folded((*unanswered, *result.findings))))
-        run.show(text.preflight(whole), data.preflight(whole) | not_asked.data(missing), json)
+        show(text.preflight(whole), data.preflight(whole) | not_asked.data(missing), json)
         if not result.passed:
             raise Exit(code=Refused.exit_code)
 
@@ -217,13 +215,13 @@ def validate_overlay(
     Example: fab validate-overlay -H host1,host2 --check 'dns|icmp' --repeat 5
     """
     # Here, and not above: every other command would wait for these imports at its start.
-    from overweave.networks.declared import run as declared_run
-    from overweave.overlay import validate as overlay_validate
+    from overweave.networks.declared import run
+    from overweave.overlay.validate import validate
 
     chosen = choose(check, exclude, timeout=timeout, repeat=repeat, fresh=new_containers)
     files = output_files.wanted(**proof_files)
-    progress = run.Progress()
-    with run.session(
+    progress = Progress()
+    with open_session(
         c,
         **hosts,
         progress=progress,
@@ -233,12 +231,12 @@ def validate_overlay(
         goes_on=True,
     ) as session:
 
-        def validate() -> Matrix:
-            if listed := declared_run.of_wire(session.fleet):
-                return declared_run.validate(session, listed, chosen)
-            return overlay_validate.validate(session, chosen)
+        def prove() -> Matrix:
+            if listed := run.of_wire(session.fleet):
+                return run.validate(session, listed, chosen)
+            return validate(session, chosen)
 
-        conclude(session.look(validate), files, progress, session.not_asked)
+        conclude(session.look(prove), files, progress, session.not_asked)
 
 
 @cluster_task(name="plan-overlay", section=Section.INSPECT, featured=4, only_looks=True)
@@ -257,8 +255,8 @@ def plan_overlay(
 
     Example: fab plan-overlay -H host1,host2
     """
-    batches = choice.batch(batch)
-    with run.session(c, **hosts, task="plan-overlay", only_looks=True, **wanted) as session:
+    batches = fleet.batch(batch)
+    with open_session(c, **hosts, task="plan-overlay", only_looks=True, **wanted) as session:
         show_plan(session, json, replace_network=replace_network, batch=batches)
 
 
@@ -273,9 +271,9 @@ def change_network(
 ) -> None:
     """Remove the overlay network, create it with another subnet or MTU, and prove it. Asks before it is
     removed."""
-    progress = run.Progress()
+    progress = Progress()
     files = output_files.wanted()
-    with run.session(
+    with open_session(
         c, inventory, progress=progress, task="change-network", network=network, subnet=subnet, mtu=mtu
     ) as session:
         wanted = session.fleet.network
@@ -283,9 +281,9 @@ def change_network(
         def before(plan: Plan) -> None:
             asking(session, yes=yes, stderr=False)(plan)
             if any(isinstance(step, RemoveNetwork) for step in plan.steps):
-                run.confirm(f"Network {wanted.name} is removed and made again with {wanted.subnet}.", yes=yes)
+                confirm(f"Network {wanted.name} is removed and made again with {wanted.subnet}.", yes=yes)
 
-        deployment = pipeline.deploy(session, replace_network=True, before=before)
+        deployment = deploy.deploy(session, replace_network=True, before=before)
         if deployment.matrix is None:
             text.console().print(f"nothing to do: network {wanted.name} is as wanted, and proven")
             return

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from overweave.backends.swarm import replace_address as replacing
-from overweave.cli.report import data, text
+from overweave.backends.swarm.replace_address import COST, carry_out, make_plan
+from overweave.cli.report import data
 from overweave.core.errors import UsageError
 from overweave.overlay.gather import gather_facts
 from overweave.remote.steps import some
 
-from . import output_files
-from . import session as run
 from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
 from .overlay import conclude
+from .runner import start
 
 
 @cluster_task(
@@ -40,19 +39,13 @@ def replace_address(
 
     Example: fab replace-address host2 -H host1,host2,host3
     """
-    files = output_files.wanted(json=json)
-    progress = run.Progress()
-    with run.session(
-        c, **hosts, progress=progress, task="replace-address", only_looks=dry_run, network=network
-    ) as session:
+    with start(c, "replace-address", hosts, dry_run, yes, json, network=network) as run:
+        session = run.session
         names = session.fleet.names
         if host not in names:
             raise UsageError(f"there is no host {host}", hint=f"the hosts are {some(names)}")
-        plan = replacing.make_plan(session, gather_facts(session), host)
-        if dry_run or not plan:
-            run.show(text.plan(plan, names), data.plan(plan), json)
-            return
-        text.console(stderr=files.on_stdout).print(text.plan(plan, names))
-        run.confirm(f"{host} leaves the swarm and joins it again: {replacing.COST}.", yes=yes)
-        matrix = replacing.carry_out(session, plan)
-        conclude(matrix, files, progress, changed=True, plan=data.plan(plan)["stages"])
+        plan = make_plan(session, gather_facts(session), host)
+        question = f"{host} leaves the swarm and joins it again: {COST}."
+        if run.approves(plan, question, run.text_of(plan), data.plan(plan)):
+            matrix = carry_out(session, plan)
+            conclude(matrix, run.files, run.progress, changed=True, plan=data.plan(plan)["stages"])

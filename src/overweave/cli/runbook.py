@@ -150,15 +150,15 @@ def follow(steps: Sequence[Step], begin: str = "", *, dry_run: bool = False) -> 
 
     Raises what the step raises, and `UsageError` for a step that is none of these.
     """
-    from . import session as run
     from .report import terminal
+    from .session import Progress
 
     names = [step.name for step in steps]
     if begin and begin not in names:
         raise UsageError(
             f"--from-step {begin}: this runbook has no such step", hint=f"its steps are {', '.join(names)}"
         )
-    progress = run.Progress()
+    progress = Progress()
     for number, step in enumerate(steps, 1):
         if number <= names.index(begin or names[0]):
             continue
@@ -190,13 +190,13 @@ def prove(
     """
     from overweave.overlay import validate
 
-    from . import session as run
     from .overlay import end_with
     from .report import matrix as matrix_text
     from .report import terminal
+    from .session import Progress, open_session
 
-    progress = run.Progress()
-    with run.session(
+    progress = Progress()
+    with open_session(
         c, inventory, progress=progress, task=c.task_name, only_looks=True, without=without
     ) as session:
         if len(session.fleet.names) < 2:

@@ -6,9 +6,9 @@ from invoke.exceptions import Exit
 
 from overweave.core.errors import UsageError
 
-from . import session as run
 from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
+from .session import open_session, show
 
 RED = 1
 """Exit code if a call fails, or was not made."""
@@ -49,7 +49,7 @@ def prove_services(
     """
     # Here, and not above: every other command would wait for these imports at its start.
     from overweave.backends.swarm.services import existing, large
-    from overweave.backends.swarm.services import run as services_run
+    from overweave.backends.swarm.services.run import prove
     from overweave.cli.report import services_data, services_text
 
     names = [name for word in (service or "").split(",") if (name := word.strip())]
@@ -61,15 +61,15 @@ def prove_services(
     if network and yours:
         raise UsageError("your services are tested on all of their networks", hint="leave --network out")
     page = None if get is None else large.parse_page(get)
-    with run.session(
+    with open_session(
         c, **hosts, task="prove-services", only_looks=True, goes_on=True, network=network
     ) as session:
         if yours:
             found = session.look(lambda: existing.prove(session, names, page))
-            run.show(services_text.existing(found), services_data.existing(found), json, session.not_asked)
+            show(services_text.existing(found), services_data.existing(found), json, session.not_asked)
         else:
-            own = session.look(lambda: services_run.prove(session))
-            run.show(services_text.services(own), services_data.services(own), json, session.not_asked)
+            own = session.look(lambda: prove(session))
+            show(services_text.services(own), services_data.services(own), json, session.not_asked)
         proof = found if yours else own
         if not (proof.green or (allow_unchecked and proof.passed and not proof.red)):
             raise Exit(code=RED)

@@ -41,7 +41,7 @@ NOT_ASKED = ConnectionProblem.exit_code
 
 
 @contextlib.contextmanager
-def session(
+def open_session(
     c: FleetContext,
     inventory: str | None,
     *,
@@ -51,57 +51,24 @@ def session(
     wait_lock: float = 0,
     only_looks: bool = False,
     goes_on: bool = False,
+    among: Fleet | None = None,
     **changes: Any,
 ) -> Iterator[Session]:
     """Connections to the hosts that the command line asks for.
 
     ``task`` is the name of a task that no other run may disturb: it locks the hosts. ``wait_lock`` is how
     many seconds to wait for another run. ``only_looks``: the task changes nothing. ``goes_on``: the task
-    continues without hosts that don't answer, and ends with `NOT_ASKED`.
+    continues without hosts that don't answer, and ends with `NOT_ASKED`. ``among`` replaces the fleet of the
+    command line.
     """
-    progress = progress or Progress()
-    wanted = fleet_of(c, inventory, progress, **changes)
-    with session_of(
-        c,
-        wanted,
-        accept_new_host_keys=accept_new_host_keys,
-        progress=progress,
-        task=task,
-        wait_lock=wait_lock,
-        only_looks=only_looks,
-        goes_on=goes_on,
-    ) as opened:
-        yield opened
-
-
-def fleet_of(c: FleetContext, inventory: str | None, progress: Progress, **changes: Any) -> Fleet:
-    """The fleet that the command line asks for."""
-    if inventory and inventory.startswith(VAGRANT):
-        progress("", "asking Vagrant for its machines")
-    # If the user gives an ssh configuration, host1 in it must not be taken for host1 of a lab.
-    return fleet(c.host_names, inventory, may_be_lab=not c.own_ssh_config, **changes)
-
-
-@contextlib.contextmanager
-def session_of(
-    c: FleetContext,
-    wanted: Fleet,
-    *,
-    accept_new_host_keys: bool = False,
-    progress: Progress | None = None,
-    task: str = "",
-    wait_lock: float = 0,
-    only_looks: bool = False,
-    goes_on: bool = False,
-) -> Iterator[Session]:
-    """`session` with the hosts of a fleet."""
     from overweave.overlay.session import connect
     from overweave.remote.apply.ran import named_at_the_end
 
+    progress = progress or Progress()
+    wanted = fleet_of(c, inventory, progress, **changes) if among is None else among
     if pending := output_files.PENDING.get():
         pending.fleet = wanted
     config: fabric.Config = c.config
-    progress = progress or Progress()
     with contextlib.ExitStack() as stack:
         log = stack.enter_context(story(c.task_name, progress))
         progress.also = log.note
@@ -127,6 +94,18 @@ def session_of(
             run = this_run(task)
             opened.look(lambda: stack.enter_context(opened.locked(run, wait_lock, changes=not only_looks)))
         yield opened
+
+
+session = open_session
+"""Its name in runbooks."""
+
+
+def fleet_of(c: FleetContext, inventory: str | None, progress: Progress, **changes: Any) -> Fleet:
+    """The fleet that the command line asks for."""
+    if inventory and inventory.startswith(VAGRANT):
+        progress("", "asking Vagrant for its machines")
+    # If the user gives an ssh configuration, host1 in it must not be taken for host1 of a lab.
+    return fleet(c.host_names, inventory, may_be_lab=not c.own_ssh_config, **changes)
 
 
 @contextlib.contextmanager

@@ -17,9 +17,9 @@ from overweave.overlay.gather import await_engines, gather_facts
 from overweave.overlay.status import summarize
 from overweave.remote.facts import audit_log
 
-from . import session as run
 from .executor import FleetContext, Section, cluster_task
 from .options import HOSTS, OptionGroup
+from .session import open_session, show
 
 DOWN = 1
 """Exit code if something is down."""
@@ -39,7 +39,7 @@ def status(
 
     Example: fab status -H host1,host2
     """
-    with run.session(c, **hosts, goes_on=True) as session:
+    with open_session(c, **hosts, goes_on=True) as session:
         facts = session.look(lambda: gather_facts(session))
         state, missing = summarize(facts), session.not_asked or NotAsked()
         if missing:
@@ -49,14 +49,14 @@ def status(
             state = replace(state, down=(*state.down, f"the inventory has no {state.words.member}"))
         whole = {"healthy": state.healthy and not missing, "verdict": verdict.verdict(state, missing)}
         report = Group(text.state(state), *verdict.lines(state, missing))
-        run.show(report, data.state(state) | whole | not_asked.data(missing), json)
+        show(report, data.state(state) | whole | not_asked.data(missing), json)
         if state.down:
             raise Exit(code=DOWN)
 
 
 def wait_for_engines(c: FleetContext, inventory: str | None = None, seconds: float = 120.0) -> bool:
     """Wait until all engines run, are registered and see each other. Returns False if that takes too long."""
-    with run.session(c, inventory) as session:
+    with open_session(c, inventory) as session:
         return await_engines(session, seconds)
 
 
@@ -84,7 +84,7 @@ def audit(
 
 
 def _show_audit(c: FleetContext, hosts: OptionGroup, json: str | None, *, last: int, of_run: str) -> None:
-    with run.session(c, **hosts, goes_on=True) as session:
+    with open_session(c, **hosts, goes_on=True) as session:
         logs = session.look(
             lambda: each(
                 session.fleet.names,
@@ -94,7 +94,7 @@ def _show_audit(c: FleetContext, hosts: OptionGroup, json: str | None, *, last: 
         )
         entries = audit_log.merge(logs.values())
         shown = entries[-last:] if last > 0 else entries
-        run.show(text.audit(shown, logs), data.audit(shown, logs), json, session.not_asked)
+        show(text.audit(shown, logs), data.audit(shown, logs), json, session.not_asked)
 
 
 @cluster_task(
@@ -115,7 +115,7 @@ def consul_ui(
 
     Example: fab consul-ui -H host1
     """
-    with run.session(c, **hosts, goes_on=True) as session:
+    with open_session(c, **hosts, goes_on=True) as session:
         facts = session.look(lambda: gather_for_consul(session))
         host = session.hosts[session.fleet.store_host.name]
         store = session.fleet.store

@@ -8,16 +8,13 @@ from invoke.exceptions import Exit
 from rich.console import Group
 from rich.text import Text
 
-from overweave.backends.cluster_store import store_facts as store_look
-from overweave.backends.cluster_store.backup import file as backup_file
-from overweave.backends.cluster_store.backup import on_hosts
-from overweave.backends.cluster_store.backup import restore as backup_restore
-from overweave.backends.cluster_store.backup import save as backup_save
+from overweave.backends.cluster_store import store_facts
+from overweave.backends.cluster_store.backup import on_hosts, restore, save
+from overweave.backends.cluster_store.backup.file import beside_the_logs, may_write, read_backup, write_backup
 from overweave.backends.cluster_store.backup.format import Backup
 from overweave.backends.cluster_store.gather import gather_for_store
-from overweave.backends.cluster_store.rebuild import run as rebuild_run
+from overweave.backends.cluster_store.rebuild.run import make_rebuild, write_lost_records
 from overweave.cli.report import data, store_data, store_text, text
-from overweave.cli.report import matrix as matrix_text
 from overweave.overlay import changes
 from overweave.overlay.doctor.fault import Checkup
 from overweave.overlay.session import Session
@@ -25,10 +22,11 @@ from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan
 
-from . import session as run
 from .doctor import UNHEALTHY
 from .executor import FleetContext, Section, cluster_task
 from .options import HOSTS, LOCKED_HOSTS, NOT_PROVEN, OptionGroup
+from .runner import start
+from .session import open_session, show
 
 NOTHING = "nothing to do: the store has the records of all overlays in use"
 
@@ -52,31 +50,29 @@ def store_rebuild(
 
     Example: fab store-rebuild -H host1,host2 --dry-run
     """
-    progress = run.Progress()
-    with run.session(c, **hosts, progress=progress, task="store-rebuild", only_looks=dry_run) as session:
-        names = session.fleet.names
+    with start(c, "store-rebuild", hosts, dry_run, yes, json) as run:
+        session, progress = run.session, run.progress
         if dry_run:
-            plan, _ = rebuild_run.make_rebuild(session)
-            run.show(text.plan(plan, names) if plan else Text(NOTHING), data.plan(plan), json)
+            plan, _ = make_rebuild(session)
+            show(run.text_of(plan) if plan else Text(NOTHING), data.plan(plan), json)
             return
 
         def ask(plan: Plan) -> bool:
-            text.console(stderr=json == "-").print(text.plan(plan, names))
-            return run.confirm("This will be written to the store.", yes=yes)
+            return run.ask(run.text_of(plan), "This will be written to the store.")
 
-        result = rebuild_run.write_lost_records(session, changes.world(session), ask)
+        result = write_lost_records(session, changes.world(session), ask)
         if not result.plan:
-            run.show(Text(NOTHING), data.rebuilt(result.plan, progress.seconds), json)
+            show(Text(NOTHING), data.rebuilt(result.plan, progress.seconds), json)
             return
         progress("", "the store has all its records again")
         matrix = changes.proven(session, result.facts) if _is_there(result.facts) else None
         report_data = data.rebuilt(result.plan, progress.seconds, matrix)
         if matrix is None:
-            run.show(
+            show(
                 Text(f"network {session.fleet.network.name} is not among them: not proven"), report_data, json
             )
             return
-        run.show(matrix_text.matrix(matrix, text.width()), report_data, json)
+        show(text.proof(matrix), report_data, json)
         if matrix.failed:
             raise Exit(code=NOT_PROVEN)
 
@@ -100,9 +96,9 @@ def store_status(
 
     Example: fab store-status -H host1,host2
     """
-    with run.session(c, **hosts, goes_on=True) as session:
-        state = session.look(lambda: store_look.status(session))
-        run.show(store_text.state(state), store_data.state(state), json, session.not_asked)
+    with open_session(c, **hosts, goes_on=True) as session:
+        state = session.look(lambda: store_facts.status(session))
+        show(store_text.state(state), store_data.state(state), json, session.not_asked)
         if not state.healthy:
             raise Exit(code=UNHEALTHY)
 
@@ -130,17 +126,17 @@ def store_backup(
     Example: fab store-backup store.tar -H host1,host2
     """
     path = Path(file)
-    backup_file.may_write(path, replace=force)
-    with run.session(c, **hosts, goes_on=True) as session:
+    may_write(path, replace=force)
+    with open_session(c, **hosts, goes_on=True) as session:
         saved = session.look(lambda: _saved(session))
-        backup_file.write_backup(path, saved)
+        write_backup(path, saved)
         report_data = store_data.backup(saved.about, file)
-        run.show(store_text.backup(saved.about, file), report_data, json, session.not_asked)
+        show(store_text.backup(saved.about, file), report_data, json, session.not_asked)
 
 
 def _saved(session: Session) -> Backup:
     gather_for_store(session)
-    return backup_save.save(session)
+    return save.save(session)
 
 
 @cluster_task(name="store-backups", section=Section.STORE, only_looks=True)
@@ -157,10 +153,10 @@ def store_backups(
 
     Example: fab store-backups -H host1,host2
     """
-    with run.session(c, **hosts, goes_on=True) as session:
+    with open_session(c, **hosts, goes_on=True) as session:
         backups = session.look(lambda: on_hosts.list_backups(session))
         folder = session.fleet.store.backup.folder
-        run.show(
+        show(
             store_text.backups(backups, folder), store_data.backups(backups, folder), json, session.not_asked
         )
 
@@ -196,40 +192,34 @@ def store_restore(
     Example: fab store-restore store.tar -H host1,host2 --dry-run
     """
     place = on_hosts.place(file)
-    read = None if place else backup_file.read_backup(Path(file))
-    progress = run.Progress()
-    with run.session(c, **hosts, progress=progress, task="store-restore", only_looks=dry_run) as session:
+    read = None if place else read_backup(Path(file))
+    with start(c, "store-restore", hosts, dry_run, yes, json) as run:
+        session, progress = run.session, run.progress
         backup = read or on_hosts.get(session, *place or ("", ""))
-        findings, plan = backup_restore.make_restore(session, backup, force=force)
-        shown = Group(
-            store_text.backup(backup.about, file),
-            *text.findings(findings),
-            text.plan(plan, session.fleet.names),
-        )
+        findings, plan = restore.make_restore(session, backup, force=force)
+        shown = Group(store_text.backup(backup.about, file), *text.findings(findings), run.text_of(plan))
         if dry_run:
-            run.show(shown, store_data.restore_plan(backup.about, file, findings, plan), json)
+            show(shown, store_data.restore_plan(backup.about, file, findings, plan), json)
             return
-        console = text.console(stderr=json == "-")
-        console.print(shown)
-        run.confirm(f"This replaces all data of the store by the backup {backup.about.summary}.", yes=yes)
+        run.ask(shown, f"This replaces all data of the store by the backup {backup.about.summary}.")
 
         def keep(before: Backup) -> Path:
-            path = backup_file.beside_the_logs(before.about.made)
-            backup_file.write_backup(path, before)
+            path = beside_the_logs(before.about.made)
+            write_backup(path, before)
             return path
 
-        def show(checked: Checkup, repair: Plan) -> None:
-            console.print(Group(text.checkup(checked), text.plan(repair, session.fleet.names)))
+        def show_repair(checked: Checkup, repair: Plan) -> None:
+            run.ask(Group(text.checkup(checked), run.text_of(repair)))
 
-        result = backup_restore.put_back(session, plan, keep, show)
+        result = restore.put_back(session, plan, keep, show_repair)
         seconds = progress.seconds
         report = Group(
             text.checkup(result.repair.after),
-            matrix_text.matrix(result.matrix, text.width()),
+            text.proof(result.matrix),
             store_text.restored(result.before, seconds),
         )
         repair = result.repair
-        told_json = store_data.restored(
+        values = store_data.restored(
             backup.about,
             file,
             None if result.before is None else str(result.before),
@@ -239,7 +229,7 @@ def store_restore(
             healthy=result.whole,
             seconds=seconds,
         )
-        run.show(report, told_json, json)
+        show(report, values, json)
         progress("", "restored, and proven" if result.whole else "restored, but something is still wrong")
         if not result.whole:
             raise Exit(code=UNHEALTHY)

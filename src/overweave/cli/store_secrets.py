@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 
 from rich.text import Text
@@ -11,23 +10,23 @@ from overweave.backends.cluster_store import gossip_key
 from overweave.backends.cluster_store.gather import gather_for_consul
 from overweave.backends.cluster_store.rotate_certificates import prepare, rotate
 from overweave.backends.swarm.rotate import certificates
-from overweave.cli.report import data, text
+from overweave.cli.report import data
 from overweave.core.command import Secret
 from overweave.core.errors import Refused, UsageError
 from overweave.core.files import write_atomically
 from overweave.overlay import changes
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.place import refuse_without_network
-from overweave.overlay.session import Session
 from overweave.overlay.tunnel.keys import replace_keys
 from overweave.remote.apply.run import apply
 from overweave.remote.steps import Plan
 
-from . import fleet, output_files
-from . import session as run
+from . import fleet
 from .executor import FleetContext, Section, cluster_task
 from .options import HOSTS, LOCKED_HOSTS, OptionGroup
 from .overlay import asking, conclude, show_plan
+from .runner import Run, start
+from .session import open_session, show
 
 KEY = "SWMKEY-1-"
 
@@ -47,15 +46,9 @@ def rotate_gossip_key(
 
     Example: fab rotate-gossip-key -H host1,host2
     """
-    renew(
-        c,
-        hosts,
-        "rotate-gossip-key",
-        lambda session: gossip_key.gossip_key(gather_for_consul(session)),
-        "the gossip key is replaced on all agents of the store",
-        dry_run=dry_run,
-        json=json,
-    )
+    with start(c, "rotate-gossip-key", hosts, dry_run, json=json) as run:
+        plan = gossip_key.gossip_key(gather_for_consul(run.session))
+        renew(run, plan, "the gossip key is replaced on all agents of the store")
 
 
 @cluster_task(
@@ -88,13 +81,8 @@ def rotate_certificates(
     Example: fab rotate-certificates -H host1,host2 --batch 1
     """
     batches = fleet.batch(batch)
-    files = output_files.wanted(json=json)
-    if dry_run:
-        output_files.refuse_without_proof(files, "dry-run")
-    progress = run.Progress()
-    with run.session(
-        c, **hosts, progress=progress, task="rotate-certificates", only_looks=dry_run
-    ) as session:
+    with start(c, "rotate-certificates", hosts, dry_run, yes, json) as run:
+        session = run.session
         facts = gather_facts(session)
         keys = replace_keys(facts)
         if session.fleet.managers or keys:
@@ -102,11 +90,10 @@ def rotate_certificates(
             refuse_without_network(session, facts)
         if session.fleet.managers:
             plan = Plan(keys.stages + certificates(facts).stages)
-            shown = text.plan(plan, session.fleet.names)
             if dry_run:
-                run.show(shown, data.plan(plan), json)
+                run.show_plan(plan)
                 return
-            text.console(stderr=files.on_stdout).print(shown)
+            run.ask(run.text_of(plan))
             apply(plan, changes.world(session))
             matrix = changes.proven(session, gather_facts(session))
         else:
@@ -114,9 +101,9 @@ def rotate_certificates(
             if dry_run:
                 show_plan(session, json, batch=batches, then=keys)
                 return
-            ask = asking(session, yes=yes, stderr=files.on_stdout)
+            ask = asking(session, yes=yes, stderr=run.files.on_stdout)
             plan, matrix = rotate(session, batches, ask, tunnel=bool(keys))
-        conclude(matrix, files, progress, changed=bool(plan), plan=data.plan(plan)["stages"])
+        conclude(matrix, run.files, run.progress, changed=bool(plan), plan=data.plan(plan)["stages"])
 
 
 @cluster_task(
@@ -132,7 +119,7 @@ def store_token(c: FleetContext, file: str, hosts: OptionGroup = HOSTS) -> None:
     Example: fab store-token consul.token -H host1,host2
     """
     path = new_file(file)
-    with run.session(c, **hosts, goes_on=True) as session:
+    with open_session(c, **hosts, goes_on=True) as session:
         facts = session.look(lambda: gather_for_consul(session))
         known = (host.credentials.known for host in facts.hosts.values())
         token = next(
@@ -145,27 +132,16 @@ def store_token(c: FleetContext, file: str, hosts: OptionGroup = HOSTS) -> None:
             )
         write_secret(path, token)
         message = f"{file}: the store's management token, which only you can read"
-        run.show(Text(message), {}, None, session.not_asked)
+        show(Text(message), {}, None, session.not_asked)
 
 
-def renew(
-    c: FleetContext,
-    hosts: OptionGroup,
-    task: str,
-    planned: Callable[[Session], Plan],
-    message: str,
-    *,
-    dry_run: bool,
-    json: str | None,
-) -> None:
+def renew(run: Run, plan: Plan, message: str) -> None:
     """Replace a secret, or show the plan for it. It does not ask, because nothing restarts."""
-    with run.session(c, **hosts, task=task, only_looks=dry_run) as session:
-        plan = planned(session)
-        if dry_run:
-            run.show(text.plan(plan, session.fleet.names), data.plan(plan), json)
-            return
-        apply(plan, changes.world(session))
-        run.show(Text(message), data.plan(plan), json)
+    if run.dry_run:
+        run.show_plan(plan)
+        return
+    apply(plan, changes.world(run.session))
+    run.show(Text(message), data.plan(plan))
 
 
 def new_file(file: str) -> Path:

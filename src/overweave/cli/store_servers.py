@@ -3,17 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from invoke.exceptions import Exit
 from rich.console import Group
 from rich.text import Text
 
-from overweave.backends.cluster_store.backup import file as backup_file
+from overweave.backends.cluster_store.backup.file import beside_the_logs, write_backup
 from overweave.backends.cluster_store.backup.format import Backup
-from overweave.backends.cluster_store.servers import run as servers_run
-from overweave.backends.cluster_store.servers.run import AddServers, Planned, RemoveServer, ReplaceServer
-from overweave.cli.report import matrix as matrix_text
+from overweave.backends.cluster_store.servers.run import (
+    AddServers,
+    Planned,
+    RemoveServer,
+    ReplaceServer,
+    carry_out,
+    look_at,
+    make_recovery,
+    make_upgrade,
+    plan_change,
+    wanted_servers,
+)
 from overweave.cli.report import store_data, store_text, text
 from overweave.core.errors import UsageError
 from overweave.overlay import changes
@@ -21,10 +31,11 @@ from overweave.overlay.gather import gather_facts
 from overweave.overlay.session import Session
 
 from . import fleet
-from . import session as run
 from .engines import outcome
 from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, NOT_PROVEN, OptionGroup
+from .runner import Run, start
+from .session import Progress, confirm, open_session
 
 DEAD = {"dead": "the host is gone for good: don't ask it"}
 
@@ -52,16 +63,9 @@ def store_add_server(
 
     Example: fab store-add-server host4 -H host1,host2,host3,host4
     """
-    _change_servers(
-        c,
-        hosts,
-        "store-add-server",
-        lambda session: servers_run.plan_change(session, session.fleet, AddServers.listed(host)),
-        f"{host} gets a server of the store.",
-        dry_run=dry_run,
-        yes=yes,
-        json=json,
-    )
+    with start(c, "store-add-server", hosts, dry_run, yes, json) as run:
+        planned = plan_change(run.session, run.session.fleet, AddServers.listed(host))
+        _change_servers(run, planned, f"{host} gets a server of the store.")
 
 
 @cluster_task(
@@ -89,17 +93,9 @@ def store_remove_server(
     Example: fab store-remove-server host3 -H host1,host2,host3,host4
     """
     request = RemoveServer(dead=_names_and_addresses(c, hosts, host)) if dead else RemoveServer(host)
-    _change_servers(
-        c,
-        hosts,
-        "store-remove-server",
-        lambda session: servers_run.plan_change(session, session.fleet, request),
-        f"{host} loses its server of the store.",
-        without=host if dead else "",
-        dry_run=dry_run,
-        yes=yes,
-        json=json,
-    )
+    with start(c, "store-remove-server", hosts, dry_run, yes, json, without=host if dead else "") as run:
+        planned = plan_change(run.session, run.session.fleet, request)
+        _change_servers(run, planned, f"{host} loses its server of the store.")
 
 
 @cluster_task(
@@ -137,17 +133,9 @@ def store_replace_server(
         if dead
         else ReplaceServer(host, by=by)
     )
-    _change_servers(
-        c,
-        hosts,
-        "store-replace-server",
-        lambda session: servers_run.plan_change(session, session.fleet, request),
-        f"Another host gets the server of {host}.",
-        without=host if dead else "",
-        dry_run=dry_run,
-        yes=yes,
-        json=json,
-    )
+    with start(c, "store-replace-server", hosts, dry_run, yes, json, without=host if dead else "") as run:
+        planned = plan_change(run.session, run.session.fleet, request)
+        _change_servers(run, planned, f"Another host gets the server of {host}.")
 
 
 @cluster_task(
@@ -175,21 +163,13 @@ def store_upgrade(
     """
 
     def keep(before: Backup) -> Path:
-        path = backup_file.beside_the_logs(before.about.made, before="upgrade")
-        backup_file.write_backup(path, before)
+        path = beside_the_logs(before.about.made, before="upgrade")
+        write_backup(path, before)
         return path
 
-    _change_servers(
-        c,
-        hosts,
-        "store-upgrade",
-        lambda session: servers_run.make_upgrade(session, session.fleet, image or session.fleet.store.image),
-        "The store's servers restart one after the other.",
-        keep=keep,
-        dry_run=dry_run,
-        yes=yes,
-        json=json,
-    )
+    with start(c, "store-upgrade", hosts, dry_run, yes, json) as run:
+        planned = make_upgrade(run.session, run.session.fleet, image or run.session.fleet.store.image)
+        _change_servers(run, planned, "The store's servers restart one after the other.", keep)
 
 
 @cluster_task(
@@ -214,16 +194,11 @@ def store_recover_quorum(
 
     Example: fab store-recover-quorum --from host1 -H host1,host4 --dry-run
     """
-    _change_servers(
-        c,
-        hosts,
-        "store-recover-quorum",
-        lambda session: servers_run.make_recovery(session, session.fleet, from_),
-        f"The server of {from_} continues alone. What only the others had is lost.",
-        dry_run=dry_run,
-        yes=yes,
-        json=json,
-    )
+    with start(c, "store-recover-quorum", hosts, dry_run, yes, json) as run:
+        planned = make_recovery(run.session, run.session.fleet, from_)
+        _change_servers(
+            run, planned, f"The server of {from_} continues alone. What only the others had is lost."
+        )
 
 
 def recover_quorum(
@@ -231,20 +206,20 @@ def recover_quorum(
 ) -> None:
     """Continue with one server, add servers on other hosts until there are enough, and prove the overlay.
     Raises `Exit` if the proof is red."""
-    progress = run.Progress()
-    with run.session(
+    progress = Progress()
+    with open_session(
         c, inventory, progress=progress, task="recover-lost-quorum", only_looks=dry_run
     ) as session:
         wanted = session.fleet
-        _, standing = servers_run.look_at(session)
+        _, standing = look_at(session)
         if not standing.leader:
-            planned = servers_run.make_recovery(session, wanted, survivor)
+            planned = make_recovery(session, wanted, survivor)
             if dry_run:
                 text.console().print(_plan_with_findings(session, planned))
                 return
             _carry_out(session, planned, f"The server of {survivor} continues alone.", yes=yes)
-        while len(servers_run.look_at(session)[1].servers) < servers_run.wanted_servers(wanted):
-            planned = servers_run.plan_change(session, wanted, AddServers())
+        while len(look_at(session)[1].servers) < wanted_servers(wanted):
+            planned = plan_change(session, wanted, AddServers())
             if dry_run:
                 text.console().print(_plan_with_findings(session, planned))
                 return
@@ -253,7 +228,7 @@ def recover_quorum(
             text.console().print("nothing to do: the store has all servers that it is to have")
             return
         matrix = changes.proven(session, gather_facts(session))
-        text.console().print(matrix_text.matrix(matrix, text.width()))
+        text.console().print(text.proof(matrix))
         if matrix.failed:
             raise Exit("overweave: the store is back, and the overlay is not green", code=NOT_PROVEN)
         progress("", f"the store is back, and {outcome(matrix)}")
@@ -261,8 +236,8 @@ def recover_quorum(
 
 def _carry_out(session: Session, planned: Planned, question: str, *, yes: bool) -> None:
     text.console().print(_plan_with_findings(session, planned))
-    run.confirm(question, yes=yes)
-    _, state = servers_run.carry_out(session, planned)
+    confirm(question, yes=yes)
+    _, state = carry_out(session, planned)
     text.console().print(store_text.state(state))
 
 
@@ -271,39 +246,19 @@ def _plan_with_findings(session: Session, planned: Planned) -> Group:
 
 
 def _change_servers(
-    c: FleetContext,
-    hosts: OptionGroup,
-    task: str,
-    make: Callable[[Session], Planned],
-    question: str,
-    *,
-    dry_run: bool,
-    yes: bool,
-    json: str | None,
-    without: str = "",
-    keep: Callable[[Backup], Path] | None = None,
+    run: Run, planned: Planned, question: str, keep: Callable[[Backup], Path] | None = None
 ) -> None:
-    """Show the plan, ask, carry it out, and show the store. ``without``: a host that is not contacted;
-    ``keep`` stores a backup before anything changes."""
-    progress = run.Progress()
-    with run.session(
-        c, **hosts, progress=progress, task=task, only_looks=dry_run, without=without
-    ) as session:
-        planned = make(session)
-        plan = _plan_with_findings(session, planned)
-        needs = [Text(planned.needs, style="yellow")] if planned.needs else []
-        if dry_run or not planned.plan:
-            data = store_data.changed(task, planned.findings, planned.plan, planned.needs)
-            run.show(Group(plan, *needs), data, json)
-            return
-        text.console(stderr=json == "-").print(plan)
-        run.confirm(question, yes=yes)
-        _, state = servers_run.carry_out(session, planned, keep)
-        data = store_data.changed(
-            task, planned.findings, planned.plan, planned.needs, after=state, seconds=progress.seconds
-        )
-        run.show(Group(store_text.state(state), *needs), data, json)
-        progress("", f"done: the store's servers are on {', '.join(planned.after)}")
+    """Show the plan, ask, apply it, and show the store. ``keep`` stores a backup before anything changes."""
+    plan = _plan_with_findings(run.session, planned)
+    needs = [Text(planned.needs, style="yellow")] if planned.needs else []
+    values = partial(store_data.changed, run.task, planned.findings, planned.plan, planned.needs)
+    if run.dry_run or not planned.plan:
+        run.show(Group(plan, *needs), values())
+        return
+    run.ask(plan, question)
+    _, state = carry_out(run.session, planned, keep)
+    run.show(Group(store_text.state(state), *needs), values(after=state, seconds=run.progress.seconds))
+    run.progress("", f"done: the store's servers are on {', '.join(planned.after)}")
 
 
 def _names_and_addresses(c: FleetContext, hosts: OptionGroup, name: str) -> frozenset[str]:

@@ -8,20 +8,19 @@ from invoke.exceptions import Exit
 from rich.console import Group
 from rich.text import Text
 
-from overweave.backends.swarm import lost_quorum, managers
-from overweave.backends.swarm import rotate as of_swarm
+from overweave.backends.swarm import lost_quorum, managers, rotate
 from overweave.backends.swarm.gather import gather_for_swarm
 from overweave.cli.report import data, text
-from overweave.cli.report import matrix as matrix_text
 from overweave.core.model import ALL_AT_ONCE
 from overweave.overlay import changes, deploy
 from overweave.remote.apply.run import apply
 
 from . import overlay
-from . import session as run
 from .engines import outcome
 from .executor import FleetContext, Section, cluster_task
 from .options import HOSTS, LOCKED_HOSTS, NOT_PROVEN, OptionGroup
+from .runner import start
+from .session import Progress, confirm, open_session, show
 from .store_secrets import new_file, read_secret, renew, write_secret
 
 
@@ -40,15 +39,9 @@ def rotate_join_tokens(
 
     Example: fab rotate-join-tokens -H host1,host2
     """
-    renew(
-        c,
-        hosts,
-        "rotate-join-tokens",
-        lambda session: of_swarm.join_tokens(gather_for_swarm(session)),
-        "the join tokens are replaced: old ones no longer work",
-        dry_run=dry_run,
-        json=json,
-    )
+    with start(c, "rotate-join-tokens", hosts, dry_run, json=json) as run:
+        plan = rotate.join_tokens(gather_for_swarm(run.session))
+        renew(run, plan, "the join tokens are replaced: old ones no longer work")
 
 
 @cluster_task(
@@ -64,11 +57,11 @@ def swarm_unlock_key(c: FleetContext, file: str, hosts: OptionGroup = HOSTS) -> 
     Example: fab swarm-unlock-key swarm.key -H host1,host2
     """
     path = new_file(file)
-    with run.session(c, **hosts, goes_on=True) as session:
+    with open_session(c, **hosts, goes_on=True) as session:
         at = managers.host_that_knows_key(session.look(lambda: gather_for_swarm(session)))
         write_secret(path, session.hosts[at].engine.unlock_key())
         message = f"{file}: the key that unlocks the swarm's managers, which only you can read"
-        run.show(Text(message), {}, None, session.not_asked)
+        show(Text(message), {}, None, session.not_asked)
 
 
 @cluster_task(
@@ -92,13 +85,13 @@ def unlock_swarm(
     Example: fab unlock-swarm --key swarm.key -H host1,host2
     """
     kept = read_secret(Path(key)) if key else None
-    with run.session(c, **hosts, task="unlock-swarm", only_looks=dry_run) as session:
+    with open_session(c, **hosts, task="unlock-swarm", only_looks=dry_run) as session:
         plan = managers.plan_unlock(gather_for_swarm(session), kept)
         shown = text.plan(plan, session.fleet.names) if plan else Text("nothing to do: no manager is locked")
         if plan and not dry_run:
             apply(plan, changes.world(session))
             shown = Text(f"unlocked: {', '.join(step.host for step in plan.steps)}")
-        run.show(shown, data.plan(plan), json)
+        show(shown, data.plan(plan), json)
 
 
 @cluster_task(name="rotate-unlock-key", section=Section.SWARM)
@@ -116,15 +109,9 @@ def rotate_unlock_key(
 
     Example: fab rotate-unlock-key -H host1,host2
     """
-    renew(
-        c,
-        hosts,
-        "rotate-unlock-key",
-        lambda session: managers.plan_key_renewal(gather_for_swarm(session)),
-        "the unlock key is replaced: save the new one with `fab swarm-unlock-key FILE`",
-        dry_run=dry_run,
-        json=json,
-    )
+    with start(c, "rotate-unlock-key", hosts, dry_run, json=json) as run:
+        plan = managers.plan_key_renewal(gather_for_swarm(run.session))
+        renew(run, plan, "the unlock key is replaced: save the new one with `fab swarm-unlock-key FILE`")
 
 
 def recover_swarm(
@@ -132,8 +119,8 @@ def recover_swarm(
 ) -> None:
     """Continue with one manager, make the other hosts join it, and prove the overlay. Raises `Exit` if the
     proof is red."""
-    progress = run.Progress()
-    with run.session(
+    progress = Progress()
+    with open_session(
         c, inventory, progress=progress, task="recover-lost-swarm", only_looks=dry_run
     ) as session:
         fleet = lost_quorum.wanted(session.fleet)
@@ -143,7 +130,7 @@ def recover_swarm(
             text.console().print(Group(*text.findings(planned.findings), plan))
             if dry_run:
                 return
-            run.confirm(f"The engine of {survivor} continues as the only manager, and restarts.", yes=yes)
+            confirm(f"The engine of {survivor} continues as the only manager, and restarts.", yes=yes)
             apply(planned.plan, changes.world(session))
             lost_quorum.forget(session, planned.gone)
         session.fleet = fleet
@@ -152,7 +139,7 @@ def recover_swarm(
             return
         deploy.deploy(session, before=overlay.asking(session, yes=yes, stderr=False))
         matrix = lost_quorum.proven(session, survivor, again=not planned.plan)
-        text.console().print(matrix_text.matrix(matrix, text.width()))
+        text.console().print(text.proof(matrix))
         if matrix.failed:
             raise Exit("overweave: the swarm is back, and the overlay is not green", code=NOT_PROVEN)
         progress("", f"the swarm is back, and {outcome(matrix)}")

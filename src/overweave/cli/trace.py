@@ -5,9 +5,9 @@ from __future__ import annotations
 from invoke.exceptions import Exit
 
 from . import output_files
-from . import session as run
 from .executor import FleetContext, Section, cluster_task
 from .options import HOSTS, OptionGroup
+from .session import Progress, open_session, show
 
 BROKEN = 1
 """Exit code if the packet does not arrive, or something on its way is wrong."""
@@ -51,24 +51,24 @@ def trace(
     """
     # Here, and not above: every other command would wait for these imports at its start.
     from overweave.cli.report import trace_data, trace_svg, trace_text
-    from overweave.networks.trace import run as trace_run
+    from overweave.networks.trace import run
     from overweave.networks.trace.lower_layers import with_cause
     from overweave.networks.trace.model import Trace
     from overweave.networks.trace.port import parse_port
 
     wanted = parse_port(port) if port else None
     files = output_files.wanted(json=json, svg=svg)
-    progress = run.Progress()
-    with run.session(c, **hosts, progress=progress, goes_on=True) as session:
+    progress = Progress()
+    with open_session(c, **hosts, progress=progress, goes_on=True) as session:
 
         def follow() -> Trace:
-            found = trace_run.trace(session, source, target, network=network, watch=capture, port=wanted)
+            found = run.trace(session, source, target, network=network, watch=capture, port=wanted)
             return with_cause(session, found)
 
         result = session.look(follow)
         if svg:
             output_files.write("svg", svg, trace_svg.trace(result))
-        run.show(
+        show(
             trace_text.trace(result),
             trace_data.trace(result),
             json,

@@ -5,20 +5,18 @@ from __future__ import annotations
 from rich.console import Group
 from rich.text import Text
 
-from overweave.cli.report import data, text
+from overweave.cli.report import data
 from overweave.core.errors import Refused
 from overweave.hosts import leave_tunnel as leaving
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.place import refuse_without_network
-from overweave.overlay.session import Session
 from overweave.overlay.tunnel.keys import replace_keys
-from overweave.remote.steps import Plan
 
-from . import fleet, output_files
-from . import session as run
+from . import fleet
 from .executor import FleetContext, Section, cluster_task
 from .options import LOCKED_HOSTS, OptionGroup
 from .overlay import asking, conclude
+from .runner import start
 from .store_secrets import renew
 
 
@@ -49,11 +47,8 @@ def leave_tunnel(
     Example: fab leave-tunnel -H host1,host2
     """
     batches = fleet.batch(batch)
-    files = output_files.wanted(json=json)
-    progress = run.Progress()
-    with run.session(
-        c, **hosts, progress=progress, task="leave-tunnel", only_looks=dry_run, network=network
-    ) as session:
+    with start(c, "leave-tunnel", hosts, dry_run, yes, json, network=network) as run:
+        session = run.session
         if session.fleet.tunnel:
             raise Refused(
                 "the inventory asks for the tunnel, so the next deployment would bring it back",
@@ -61,15 +56,13 @@ def leave_tunnel(
             )
         facts = gather_facts(session)
         plan, first = leaving.make_plan(session, facts, batches), leaving.describe_new_addresses(facts)
-        shown = Group(*([Text(first)] if first else []), text.plan(plan, session.fleet.names))
-        if dry_run or not plan:
-            run.show(shown, data.plan(plan) | {"new_addresses": leaving.known_inside(facts)}, json)
-            return
-        text.console(stderr=files.on_stdout).print(shown)
-        run.confirm(f"{first} Afterwards, the overlay is in clear, and its ports are open.".strip(), yes=yes)
-        before = asking(session, yes=yes, stderr=files.on_stdout)
-        plan, matrix = leaving.leave_tunnel(session, facts, batches, before)
-        conclude(matrix, files, progress, changed=True, plan=data.plan(plan)["stages"])
+        shown = Group(*([Text(first)] if first else []), run.text_of(plan))
+        question = f"{first} Afterwards, the overlay is in clear, and its ports are open.".strip()
+        values = data.plan(plan) | {"new_addresses": leaving.known_inside(facts)}
+        if run.approves(plan, question, shown, values):
+            before = asking(session, yes=yes, stderr=run.files.on_stdout)
+            plan, matrix = leaving.leave_tunnel(session, facts, batches, before)
+            conclude(matrix, run.files, run.progress, changed=True, plan=data.plan(plan)["stages"])
 
 
 @cluster_task(name="rotate-tunnel-keys", section=Section.TUNNEL)
@@ -84,13 +77,9 @@ def rotate_tunnel_keys(
 
     Example: fab rotate-tunnel-keys -H host1,host2
     """
-
-    def planned(session: Session) -> Plan:
-        facts = gather_facts(session)
+    with start(c, "rotate-tunnel-keys", hosts, dry_run, json=json) as run:
+        facts = gather_facts(run.session)
         if not (plan := replace_keys(facts)):
             raise Refused("these hosts have no tunnel", hint="`fab deploy-overlay --encrypt` makes one")
-        refuse_without_network(session, facts)
-        return plan
-
-    message = "the tunnel's keys are replaced on all hosts, and the overlay is proven"
-    renew(c, hosts, "rotate-tunnel-keys", planned, message, dry_run=dry_run, json=json)
+        refuse_without_network(run.session, facts)
+        renew(run, plan, "the tunnel's keys are replaced on all hosts, and the overlay is proven")

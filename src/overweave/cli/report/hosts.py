@@ -7,8 +7,7 @@ from typing import Any
 from overweave.overlay.proof.matrix import Matrix
 from overweave.remote.steps import Plan
 
-from .data import VERSION, matrix
-from .data import plan as of_plan
+from . import data
 
 
 def change(
@@ -17,12 +16,12 @@ def change(
     """``kind`` is ``host-added``, ``host-removed`` or ``host-replaced``. ``address`` is the one of the host
     that left, null if unknown. ``proof`` is null if none was made."""
     return {
-        "version": VERSION,
+        "version": data.VERSION,
         "kind": kind,
         "hosts": list(hosts),
         "address": address or None,
         "changed": bool(plan),
         "seconds": round(seconds, 3),
-        "stages": of_plan(plan)["stages"],
-        "proof": None if proof is None else matrix(proof),
+        "stages": data.plan(plan)["stages"],
+        "proof": None if proof is None else data.matrix(proof),
     }

@@ -18,6 +18,7 @@ from overweave.core.findings import Finding, Preflight, Severity
 from overweave.core.model import CONSUL, ETCD, SWARM
 from overweave.core.printable import one_line
 from overweave.overlay.doctor.fault import Checkup
+from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.restarts import told_of_deleted
 from overweave.overlay.status import State
 from overweave.remote import audit as audit_lines
@@ -40,6 +41,14 @@ def plan(result: Plan, order: Sequence[str]) -> RenderableType:
     if not result:
         return Text("nothing to do")
     return hung([*_summary(result), Text(), *_steps_by_host(result, order)])
+
+
+def proof(result: Matrix) -> RenderableType:
+    """The matrix, as wide as the terminal."""
+    # Here, and not above: a run with nothing to do shows no proof.
+    from .matrix import matrix
+
+    return matrix(result, width())
 
 
 def _summary(result: Plan) -> Iterator[Text]:
