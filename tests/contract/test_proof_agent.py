@@ -13,7 +13,7 @@ from overweave.core.parallel import Cancel
 from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
 from overweave.overlay.proof.agent_report import LIMIT, READY, ROLE, AgentReport
-from overweave.overlay.proof.agents import AT_ONCE, PAYLOAD, Stand, run_checks
+from overweave.overlay.proof.agents import AT_ONCE, PAYLOAD, ProbeEndpoint, run_checks
 from overweave.overlay.proof.matrix import Verdict
 from overweave.remote.perl_program import Program
 
@@ -48,7 +48,7 @@ def check(spaces, pids):
 
     def run(*names, checks=PACKETS, patience=1.0, mtu=1500, avoid=None):
         names = names or tuple(spaces)
-        stands = {n: Stand(n, "", spaces[n].address, pids[n]) for n in names}
+        stands = {n: ProbeEndpoint(n, "", spaces[n].address, pids[n]) for n in names}
         wanted = {(a, b): checks for a in names for b in names if a != b}
         return asked({n: spaces[n] for n in names}, stands, wanted, patience, mtu, avoid)
 
@@ -236,7 +236,8 @@ def named(spaces, pids, names):
     """Check of ONE that the names of containers in TWO are resolved."""
     readers = {ONE: spaces[ONE]} | {name: replace(spaces[TWO]) for name in names}
     stands = {
-        name: Stand(name, f"{name}.example", its.address, pids[its.name]) for name, its in readers.items()
+        name: ProbeEndpoint(name, f"{name}.example", its.address, pids[its.name])
+        for name, its in readers.items()
     }
     answers, _ = asked(readers, stands, {(ONE, name): ("dns",) for name in names}, patience=2.0)
     return {name: answers.verdicts[ONE, name]["dns"] for name in names}
@@ -408,8 +409,8 @@ def test_nothing_is_left_of_it_however_it_ends(spaces, pids, end):
 
 def test_an_address_that_is_not_the_containers_is_a_reason_not_to_take_part(spaces, pids):
     stands = {
-        ONE: Stand(ONE, "x", spaces[ONE].address, pids[ONE]),
-        TWO: Stand(TWO, "x", "10.9.9.9", pids[TWO]),
+        ONE: ProbeEndpoint(ONE, "x", spaces[ONE].address, pids[ONE]),
+        TWO: ProbeEndpoint(TWO, "x", "10.9.9.9", pids[TWO]),
     }
     wanted = {(ONE, TWO): PACKETS, (TWO, ONE): PACKETS}
     answers, _ = asked({ONE: spaces[ONE], TWO: spaces[TWO]}, stands, wanted)

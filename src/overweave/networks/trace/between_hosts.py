@@ -1,4 +1,4 @@
-"""Hops between hosts: the vxlan device, the rows that it follows, and the hosts' network cards. Pure."""
+"""Hops between hosts: the vxlan device, the entries that it follows, and the hosts' interfaces. Pure."""
 
 from __future__ import annotations
 
@@ -54,27 +54,29 @@ def vxlan(at: Switch, far: Switch, network: Network, *, first: bool) -> Hop:
 
 
 def neighbour(at: Switch, target: End) -> Hop:
-    """The row that answers ARP in place of the far container."""
+    """The entry that answers ARP in place of the far container."""
     address, mac = target.endpoint.address, target.endpoint.mac
     what = f"who has {address}? The vxlan device answers from this row, no broadcast goes out"
-    rows = [n for n in at.namespace.neighbours if n.address == address and n.mac] if at.namespace else []
+    entries = [n for n in at.namespace.neighbours if n.address == address and n.mac] if at.namespace else []
     fix = enter(at.space, f"ip neigh replace {address} lladdr {mac} dev {_device(at)} nud permanent")
     problems = []
-    if not rows:
+    if not entries:
         problems.append(Problem(f"there is no row for {address}: {at.space.host} does not know its MAC", fix))
-    elif rows[0].mac != mac:
-        problems.append(Problem(f"the row says {rows[0].mac}, but {target.label} has {mac}", fix))
-    shows = [f"{n.mac}", "permanent" if n.permanent else "learned"] if (n := next(iter(rows), None)) else []
+    elif entries[0].mac != mac:
+        problems.append(Problem(f"the row says {entries[0].mac}, but {target.label} has {mac}", fix))
+    shows = (
+        [f"{n.mac}", "permanent" if n.permanent else "learned"] if (n := next(iter(entries), None)) else []
+    )
     return Hop(Kind.NEIGHBOUR, at.space, address, what, tuple(shows), tuple(problems))
 
 
 def forwarding(at: Switch, target: End, vtep: str, known: Mapping[str, str]) -> Hop:
-    """The row that names the far host. ``known`` are names of hosts by address."""
+    """The entry that names the far host. ``known`` are names of hosts by address."""
     mac = target.endpoint.mac
     what = "which host has that MAC? This row names its VTEP, the other end of the tunnel"
-    rows = at.namespace.forwarding if at.namespace else ()
-    matching = [row for row in rows if row.mac == mac and row.vtep]
-    vteps = sorted({row.vtep for row in matching})
+    entries = at.namespace.forwarding if at.namespace else ()
+    matching = [entry for entry in entries if entry.mac == mac and entry.vtep]
+    vteps = sorted({entry.vtep for entry in matching})
     wrong = [v for v in vteps if v not in target.side.addresses and v != vtep]
     device = _device(at)
     problems = []
@@ -89,7 +91,7 @@ def forwarding(at: Switch, target: End, vtep: str, known: Mapping[str, str]) -> 
         else:
             fix = enter(at.space, f"bridge fdb del {mac} dev {device} dst {wrong[0]} self")
         problems.append(Problem(seen, fix))
-    elif not any(row.permanent for row in matching):
+    elif not any(entry.permanent for entry in matching):
         fix = enter(at.space, f"bridge fdb replace {mac} dev {device} dst {vtep} self permanent")
         seen = "the row was learned from a packet and expires after minutes; the engine made none"
         problems.append(Problem(seen, fix))
@@ -98,34 +100,34 @@ def forwarding(at: Switch, target: End, vtep: str, known: Mapping[str, str]) -> 
 
 
 def leaving(side: Side, far: Side, vtep: str) -> Hop:
-    """The host's own card, by which the UDP packet leaves."""
+    """The host's own interface, by which the UDP packet leaves."""
     space = own_space(side)
     what = f"the card of {side.host}: the UDP packet leaves by the route to {vtep}"
-    way = side.routes.get(vtep) or RouteTo("", "", "", problem="the host was not asked")
-    if way.problem or way.local:
-        seen = f"no route to {vtep}: the kernel says {way.problem}"
-        if way.problem in REFUSED_BY:
-            seen = f"{REFUSED_BY[way.problem]} drops what goes to {vtep}"
-        if way.local:
+    route = side.routes.get(vtep) or RouteTo("", "", "", problem="the host was not asked")
+    if route.problem or route.local:
+        seen = f"no route to {vtep}: the kernel says {route.problem}"
+        if route.problem in REFUSED_BY:
+            seen = f"{REFUSED_BY[route.problem]} drops what goes to {vtep}"
+        if route.local:
             seen = f"{vtep} is an address of {side.host} itself, and should be one of {far.host}"
         fix = f"`ip route get {vtep}` on {side.host} must name an interface; see `ip route show table all`"
         return Hop(Kind.UNDERLAY, space, "(none)", what, (), (Problem(seen, fix),))
-    link = side.own.link(way.device) if side.own else None
+    link = side.own.link(route.device) if side.own else None
     if link is None:
-        seen = f"the route goes by {way.device}, which does not exist"
+        seen = f"the route goes by {route.device}, which does not exist"
         fix = f"see `ip link` on {side.host}"
-        return Hop(Kind.UNDERLAY, space, way.device, what, (), (Problem(seen, fix),))
-    by = f"by the gateway {way.gateway}" if way.gateway else "on the same link"
+        return Hop(Kind.UNDERLAY, space, route.device, what, (), (Problem(seen, fix),))
+    by = f"by the gateway {route.gateway}" if route.gateway else "on the same link"
     problems = [
         *down(link, space),
-        *dropped(side, way.source, vtep, side.port, link.name, outgoing=True),
+        *dropped(side, route.source, vtep, side.port, link.name, outgoing=True),
     ]
-    shows = [f"from {way.source}", by, f"MTU {link.mtu}"]
+    shows = [f"from {route.source}", by, f"MTU {link.mtu}"]
     return link_hop(Kind.UNDERLAY, space, link, what, shows, problems, vxlan_overhead(vtep))
 
 
 def arriving(at: Switch, sender: str, vtep: str) -> Hop:
-    """The far host's own card, and the socket behind it. ``sender`` is the address that packets come from."""
+    """The far host's own interface, and its UDP socket. ``sender`` is the address that packets come from."""
     side = at.side
     space = own_space(side)
     what = f"the card of {side.host}: its kernel takes UDP {side.port} for the vxlan device"

@@ -1,4 +1,4 @@
-"""Puts the hops of a way in order, and compares them: MTUs, and where real packets were seen. Pure."""
+"""Puts the hops of a path in order, and compares them: MTUs, and where real packets were seen. Pure."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ HOW_LOST = {
     Kind.UNDERLAY: "see the firewall of {host}: `iptables-save`, `ip6tables-save` and `nft list ruleset`",
     Kind.TUNNEL: "see `wg show` and the firewall of {host}; between the hosts, its UDP port must be open",
 }
-"""Where to look if packets are lost right before a hop, by its kind."""
+"""What to check if packets are lost right before a hop, by its kind."""
 BETWEEN_HOSTS = (
     "open UDP {port} between the hosts, both ways: a firewall, a security group or a hypervisor between them "
     "drops it (moby#33416)"
 )
-BEHIND_CARD = "let UDP {port} in on {host}: its firewall drops what its card has received (moby#33416)"
+AFTER_INTERFACE = "let UDP {port} in on {host}: its firewall drops what its card has received (moby#33416)"
 
 
 def network_of(source: End, target: End) -> Network:
@@ -112,7 +112,7 @@ def place_of(space: Space) -> Place:
 
 
 def places(trace: Trace) -> tuple[Place, ...]:
-    """All namespaces on the way there, to watch."""
+    """All namespaces on the forward path, to watch."""
     hops = trace.there.hops if trace.there else ()
     return tuple(dict.fromkeys(place_of(hop.space) for hop in hops if hop.wire and hop.space.inode))
 
@@ -126,20 +126,20 @@ def with_echoes(trace: Trace, echo: Echo, back: Echo) -> Trace:
     )
 
 
-def mended(before: Trace, after: Trace) -> Trace:
-    """The later trace, where packets have arrived. A row that the first packet brought is only a note."""
-    late_rows = dict.fromkeys(
+def after_lookup(before: Trace, after: Trace) -> Trace:
+    """The later trace, where packets have arrived. An entry that the first packet brought is only a note."""
+    late_entries = dict.fromkeys(
         f"{hop.space.host} had no {hop.kind} {hop.name} until a packet asked for it: its engine looked it up"
         for old, new in zip(before.ways, after.ways, strict=False)
         for hop, now in zip(old.hops, new.hops, strict=False)
         if not hop.ok and now.ok
     )
-    return replace(after, notes=(*after.notes, *late_rows))
+    return replace(after, notes=(*after.notes, *late_entries))
 
 
 def with_capture(trace: Trace, capture: Capture, port: int) -> Trace:
     """The trace with the packets that each hop saw. If packets were lost and nothing else is wrong, the first
-    hop that did not see them gets a problem. ``capture`` has the requests on the way there, and their
+    hop that did not see them gets a problem. ``capture`` has the requests on the forward path, and their
     replies."""
     route, back = trace.there, trace.back
     if route is None or back is None or route.echo is None:
@@ -197,12 +197,12 @@ def _with_seen(hop: Hop, capture: Capture) -> Hop:
 
 
 def _first_without(
-    way_hops: tuple[Hop, ...], capture: Capture, *, reply: bool, size: int
+    path_hops: tuple[Hop, ...], capture: Capture, *, reply: bool, size: int
 ) -> tuple[int, int | None] | None:
     """The first hop that did not see the packet, and the last one before it that did. None if all saw it.
     ``size``: only packets of this length count."""
     before = None
-    for at, hop in enumerate(way_hops):
+    for at, hop in enumerate(path_hops):
         if not hop.wire or place_of(hop.space) in capture.failed:
             continue
         sights = capture.seen(place_of(hop.space), hop.index, reply=reply)
@@ -212,8 +212,8 @@ def _first_without(
     return None
 
 
-def _lost(way_hops: tuple[Hop, ...], at: int, before: int | None, port: int, what: str) -> Problem:
-    hop = way_hops[at]
+def _lost(path_hops: tuple[Hop, ...], at: int, before: int | None, port: int, what: str) -> Problem:
+    hop = path_hops[at]
     if before is None:
         if what == "request":
             return Problem(
@@ -225,12 +225,12 @@ def _lost(way_hops: tuple[Hop, ...], at: int, before: int | None, port: int, wha
             "its way back leads elsewhere",
             f"`nsenter --net={hop.space.path} sh -c 'ip route; iptables -S'` on {hop.space.host}",
         )
-    last = way_hops[before]
+    last = path_hops[before]
     seen = f"the {what} was seen at {last.name} ({last.space.host}) but did not arrive here"
     if hop.kind is Kind.UNDERLAY and last.kind is Kind.UNDERLAY:
         fix = BETWEEN_HOSTS
     elif hop.kind is Kind.VXLAN and last.kind in (Kind.UNDERLAY, Kind.TUNNEL):
-        fix = BEHIND_CARD
+        fix = AFTER_INTERFACE
     else:
         fix = HOW_LOST[hop.kind]
     return Problem(seen, fix.format(port=port, host=hop.space.host, path=hop.space.path))

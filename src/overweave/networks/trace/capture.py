@@ -1,4 +1,4 @@
-"""Watches an echo request on its way: which interfaces of which namespaces see it, and when.
+"""Watches an echo request on its path: which interfaces of which namespaces see it, and when.
 
 A program in each namespace watches all interfaces there. It ends with its stream.
 """

@@ -1,4 +1,4 @@
-"""Finds the links of a way on a host: the interface of each container, and the bridge. Pure."""
+"""Finds the links of a path on a host: the interface of each container, and the bridge. Pure."""
 
 from __future__ import annotations
 

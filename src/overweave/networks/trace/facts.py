@@ -1,4 +1,4 @@
-"""Asks the hosts about the way between two containers: namespaces, rows, routes and firewalls."""
+"""Asks the hosts about the path between two containers: namespaces, entries, routes and firewalls."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class RouteTo:
 
 @dataclass(frozen=True)
 class Side:
-    """One of the hosts on the way. ``overlay`` is the network's namespace, None without one. ``vtep`` is the
+    """One of the hosts on the path. ``overlay`` is the network's namespace, None without one. ``vtep`` is the
     address that the engine advertises, else the one that ssh uses. ``routes`` are by address; ``listens`` are
     UDP ports with an open socket. ``below`` are the routes of the ``tunnel``'s own packets."""
 
@@ -75,7 +75,7 @@ at once."""
 
 
 def gather_ends(reader: Reader, ends: Sequence[ContainerFact], network_id: str) -> Side:
-    """``ends`` are the containers on this host between which the way goes. One round trip of commands.
+    """``ends`` are the containers on this host between which the path goes. One round trip of commands.
 
     Raises `EngineError` and `ConnectionProblem`.
     """
@@ -112,7 +112,7 @@ def parse_advertised(value: str, own: Namespace | None) -> str:
     return ipv4(place)
 
 
-def look_under(reader: Reader, side: Side, others: Sequence[str]) -> Side:
+def gather_underlay(reader: Reader, side: Side, others: Sequence[str]) -> Side:
     """Add what is under the overlay: routes to ``others`` (addresses of peers), open UDP ports, the
     firewall and the tunnel. One round trip, and one more with a tunnel. Raises `ConnectionProblem`."""
     addresses = [address for other in dict.fromkeys(others) if (address := ip(other))]

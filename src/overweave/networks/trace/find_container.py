@@ -14,32 +14,32 @@ MANY = 8
 """How many containers an error names."""
 
 
-def matches(word: str, rows: Sequence[Listed]) -> list[Listed]:
+def matches(word: str, listed: Sequence[Listed]) -> list[Listed]:
     """The containers with this name, or else those whose id begins so."""
     host, _, name = word.rpartition(":")
-    among = [row for row in rows if not host or row.host == host]
-    named = [row for row in among if row.name == name]
+    among = [container for container in listed if not host or container.host == host]
+    named = [container for container in among if container.name == name]
     is_id = re.fullmatch(r"[0-9a-f]{4,64}", name)
-    return named or [row for row in among if is_id and row.id.startswith(name)]
+    return named or [container for container in among if is_id and container.id.startswith(name)]
 
 
-def choose(word: str, rows: Sequence[Listed], silent: Mapping[str, str]) -> Listed:
+def choose(word: str, listed: Sequence[Listed], silent: Mapping[str, str]) -> Listed:
     """The container with this name, or whose id begins so. ``HOST:NAME`` chooses between equal names.
 
     ``silent`` says why a host's containers are unknown. Raises `UsageError`.
     """
     host, _, name = word.rpartition(":")
-    among = [row for row in rows if not host or row.host == host]
-    matching = matches(word, rows)
+    among = [container for container in listed if not host or container.host == host]
+    matching = matches(word, listed)
     if len(matching) == 1:
         return matching[0]
     if matching:
-        names = [f"{row.host}:{row.name}" for row in matching]
+        names = [f"{container.host}:{container.name}" for container in matching]
         raise UsageError(
             f"'{_shortened(word)}' is ambiguous: {_some(names)}",
             hint=f"say which one you mean, as in {names[0]}",
         )
-    hosts = {row.host for row in rows} | set(silent)
+    hosts = {container.host for container in listed} | set(silent)
     if host and host not in hosts:
         raise UsageError(
             f"'{_shortened(word)}': there is no host {_shortened(host)} here",
@@ -50,17 +50,17 @@ def choose(word: str, rows: Sequence[Listed], silent: Mapping[str, str]) -> List
     where = f" on {host}" if host else ""
     unknown = "".join(f"; {name} was not asked: {why}" for name, why in silent.items() if host in ("", name))
     raise UsageError(
-        f"there is no container '{_shortened(name)}'{where}{unknown}", hint=_nearest(name, among or rows)
+        f"there is no container '{_shortened(name)}'{where}{unknown}", hint=_nearest(name, among or listed)
     )
 
 
-def _nearest(name: str, rows: Sequence[Listed]) -> str:
-    names = {row.name: row for row in rows}
+def _nearest(name: str, listed: Sequence[Listed]) -> str:
+    names = {container.name: container for container in listed}
     near = difflib.get_close_matches(name, names, n=3, cutoff=0.5)
     if near:
         return f"did you mean {' or '.join(f'{names[n].host}:{n}' for n in near)}?"
     if names:
-        return f"there are {_some([f'{row.host}:{row.name}' for row in rows])}"
+        return f"there are {_some([f'{container.host}:{container.name}' for container in listed])}"
     return "no host has any container: start one with `docker run`"
 
 

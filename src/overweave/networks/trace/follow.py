@@ -1,4 +1,4 @@
-"""Reads the way between two containers from their hosts, and sends real packets along it."""
+"""Reads the path between two containers from their hosts, and sends real packets along it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from overweave.remote.facts.containers import ContainerFact, Endpoint
 
 from . import capture, echo
 from . import facts as sides_of
-from .build import mended, network_of, places, size_of, way, with_capture, with_echoes
+from .build import after_lookup, network_of, places, size_of, way, with_capture, with_echoes
 from .capture import Capture
 from .common_network import FOLLOWED, unknown_driver
 from .echo import Echo
@@ -24,28 +24,30 @@ from .model import Network, Trace
 def follow(
     session: Session, result: Trace, ends: Sequence[ContainerFact], shared: Sequence[Endpoint], *, watch: bool
 ) -> Trace:
-    """``result`` with the ways on the first of the ``shared`` networks."""
+    """``result`` with the paths on the first of the ``shared`` networks."""
     endpoint, *others = shared
     session.progress("", f"reading the way on network {endpoint.network}")
-    pair = look(session, ends, endpoint.network_id)
+    pair = gather_ends(session, ends, endpoint.network_id)
     network = network_of(*pair)
     if network.driver not in FOLLOWED:
         return replace(result, stopped=unknown_driver(ends[0], ends[1], network.name, network.driver))
     names = ", ".join(e.network for e in others)
     notes = (f"they also share {names}: --network NAME follows another",) if others else ()
     result = replace(result, network=network.name, driver=network.driver, notes=notes)
-    traced = _ways(session, result, pair, network)
+    traced = _paths(session, result, pair, network)
     session.progress("", "sending real packets, both ways" + (", and watching them" if watch else ""))
     watched, echo_there, echo_back = _send_both(session, pair, places(traced) if watch else ())
     traced = with_echoes(traced, echo_there, echo_back)
     if traced.arrives and traced.broken:
-        # A missing row may exist now, since an engine looks a peer up when a packet asks for it.
-        again = look(session, ends, endpoint.network_id)
-        traced = mended(traced, with_echoes(_ways(session, result, again, network), echo_there, echo_back))
+        # A missing entry may exist now, since an engine looks a peer up when a packet asks for it.
+        again = gather_ends(session, ends, endpoint.network_id)
+        traced = after_lookup(
+            traced, with_echoes(_paths(session, result, again, network), echo_there, echo_back)
+        )
     return traced if watched is None else with_capture(traced, watched, pair[0].side.port)
 
 
-def _ways(session: Session, result: Trace, pair: tuple[End, End], network: Network) -> Trace:
+def _paths(session: Session, result: Trace, pair: tuple[End, End], network: Network) -> Trace:
     known = {h.reached_at: name for name, h in session.hosts.items()}
     known |= {end.side.vtep: end.side.host for end in pair if end.side.vtep}
     first, second = pair
@@ -54,7 +56,7 @@ def _ways(session: Session, result: Trace, pair: tuple[End, End], network: Netwo
     )
 
 
-def look(session: Session, ends: Sequence[ContainerFact], network_id: str) -> tuple[End, End]:
+def gather_ends(session: Session, ends: Sequence[ContainerFact], network_id: str) -> tuple[End, End]:
     """Ask the hosts of both ends twice: the question about routes needs the VTEPs in the first answers."""
     hosts = list(dict.fromkeys(end.host for end in ends))
 
@@ -62,12 +64,12 @@ def look(session: Session, ends: Sequence[ContainerFact], network_id: str) -> tu
         of_host = [end for end in ends if end.host == name]
         return sides_of.gather_ends(session.hosts[name], of_host, network_id)
 
-    def look_under(name: str) -> Side:
+    def gather_underlay(name: str) -> Side:
         peers = [sides[other].vtep for other in hosts if other != name]
-        return sides_of.look_under(session.hosts[name], sides[name], peers)
+        return sides_of.gather_underlay(session.hosts[name], sides[name], peers)
 
     sides = each(hosts, gather_ends, cancel=session.cancel).all()
-    sides = each(hosts, look_under, cancel=session.cancel).all()
+    sides = each(hosts, gather_underlay, cancel=session.cancel).all()
     first, second = (
         End(container, endpoint, sides[container.host])
         for container in ends
@@ -79,7 +81,7 @@ def look(session: Session, ends: Sequence[ContainerFact], network_id: str) -> tu
 def _send_both(
     session: Session, pair: tuple[End, End], watched: tuple[capture.Place, ...]
 ) -> tuple[Capture | None, Echo, Echo]:
-    """Send echo requests in both directions. Those on the way there are watched at the given places."""
+    """Send echo requests in both directions. Those on the forward path are watched at the given places."""
     first, second = pair
     token = secrets.token_hex(8)
     if not watched:

@@ -1,4 +1,4 @@
-"""The way of a packet: its hops in order, what each shows, and what is wrong there."""
+"""The path of a packet: its hops in order, what each shows, and what is wrong there."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ class Way:
 
 @dataclass(frozen=True)
 class Stopped:
-    """Why there is no way, the remedy, and the networks of both containers."""
+    """Why there is no path, the remedy, and the networks of both containers."""
 
     seen: str
     fix: str
@@ -150,8 +150,8 @@ class Calls:
 
 @dataclass(frozen=True)
 class Trace:
-    """The ways ``there`` and ``back``. If there is none, they are None, and ``stopped`` says why. ``notes``
-    are no faults. ``captured``: the packets on the way there were watched. ``calls``: only to a service.
+    """The paths ``there`` and ``back``. If there is none, they are None, and ``stopped`` says why. ``notes``
+    are no faults. ``captured``: the packets on the forward path were watched. ``calls``: only to a service.
     ``alias``: if the target was named by one. ``port``: if one was given. ``cause``: the fault of a lower
     layer that cuts the two hosts apart."""
 
@@ -175,7 +175,7 @@ class Trace:
 
     @property
     def broken(self) -> Hop | None:
-        """The first broken hop, on the way there or else on the way back."""
+        """The first broken hop, on the forward path or else on the return path."""
         return next((way.broken for way in self.ways if way.broken), None)
 
     @property

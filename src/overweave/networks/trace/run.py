@@ -1,4 +1,4 @@
-"""`fab trace`: find a container and its target, and follow the way between them."""
+"""`fab trace`: find a container and its target, and follow the path between them."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def trace(
     watch: bool = False,
     port: Port | None = None,
 ) -> Trace:
-    """The way between two containers, with real packets in both directions. `choose` finds the containers.
+    """The path between two containers, with real packets in both directions. `choose` finds the containers.
     A target that is no container's name may be that of a service, or an alias.
 
     ``network`` chooses one if they share several. ``watch``: also watch the packets on each interface.

@@ -1,4 +1,4 @@
-"""The hops that a service adds to a way: its name, and the balancer behind its virtual address. Pure."""
+"""The hops that a service adds to a path: its name, and the balancer behind its virtual address. Pure."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def _problems(at: End, service: Service, table: Balancer | None) -> Iterator[Pro
 def from_client(
     client: End, at: End, virtual: Hop, network: Network, there: Way, back: Way
 ) -> tuple[Way, Way]:
-    """The ways between the balancer and a task, extended to the client. The balancer is on its host."""
+    """The paths between the balancer and a task, extended to the client. The balancer is on its host."""
     bridge = switch(client.side, network, client.endpoint)
     between = (
         on_host.port(bridge, client),
@@ -102,7 +102,7 @@ def from_client(
 
 
 def _without_container(hop: Hop) -> Hop:
-    """`docker restart` can't mend the balancer."""
+    """`docker restart` can't repair the balancer."""
     wrong = f"docker restart {BALANCER}"
     problems = (replace(p, fix=restart(hop.space.host)) if wrong in p.fix else p for p in hop.problems)
     return replace(hop, problems=tuple(problems))

@@ -1,4 +1,4 @@
-"""Hops between hosts with an encrypted tunnel: its interface, and the card below it, at both ends. Pure."""
+"""Hops between hosts with an encrypted tunnel: its interface, and the one below it, at both ends. Pure."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ REPAIR = "`fab repair` starts the tunnel again"
 def hops(near: Switch, far: Switch) -> list[Hop]:
     return [
         _interface(near, far.side, outgoing=True),
-        *_card(near.side, far.side, outgoing=True),
-        *_card(far.side, near.side, outgoing=False),
+        *_underlay_hop(near.side, far.side, outgoing=True),
+        *_underlay_hop(far.side, near.side, outgoing=False),
         _interface(far, near.side, outgoing=False),
     ]
 
@@ -38,8 +38,8 @@ def _interface(at: Switch, other: Side, *, outgoing: bool) -> Hop:
         fix = REPAIR if tunnel.settings else "`fab deploy-overlay` installs it"
         return Hop(Kind.TUNNEL, space, INTERFACE, what, (), (Problem("the tunnel is down", fix),))
     shows, problems = [], []
-    if outgoing and (way := side.routes.get(other.vtep)) and way.device != INTERFACE:
-        goes = f"goes by {way.device}, past the tunnel" if way.device else "is missing"
+    if outgoing and (route := side.routes.get(other.vtep)) and route.device != INTERFACE:
+        goes = f"goes by {route.device}, past the tunnel" if route.device else "is missing"
         problems.append(Problem(f"the route to {other.vtep} {goes}", "`fab deploy-overlay` writes it again"))
     peer = tunnel.peer_for(other.vtep)
     if peer is None:
@@ -59,16 +59,16 @@ def _interface(at: Switch, other: Side, *, outgoing: bool) -> Hop:
     return link_hop(Kind.TUNNEL, space, link, what, [*shows, f"MTU {link.mtu}"], problems, VXLAN_OVERHEAD)
 
 
-def _card(side: Side, other: Side, *, outgoing: bool) -> Iterator[Hop]:
+def _underlay_hop(side: Side, other: Side, *, outgoing: bool) -> Iterator[Hop]:
     """None where the tunnel does not know its peer's address. The hop has no index and no MTU: a capture
     can't tell encrypted packets apart, and the kernel splits those that are too large."""
     peer, running = side.tunnel.peer_for(other.vtep), side.tunnel.running
-    way = side.below.get(peer.at) if peer else None
-    if peer is None or running is None or way is None:
+    route = side.below.get(peer.at) if peer else None
+    if peer is None or running is None or route is None:
         return
     space = own_space(side)
     what = f"the card of {side.host}: only the encrypted packet {'leaves' if outgoing else 'arrives'} here"
-    link = side.own.link(way.device) if side.own else None
+    link = side.own.link(route.device) if side.own else None
     if link is None:
         problem = Problem(f"no route to {peer.at}", f"see `ip route get {peer.at}` on {side.host}")
         yield Hop(Kind.UNDERLAY, space, "(none)", what, (), (problem,))
@@ -76,9 +76,9 @@ def _card(side: Side, other: Side, *, outgoing: bool) -> Iterator[Hop]:
     port = number(peer.endpoint.rpartition(":")[2]) or 0
     problems = list(down(link, space))
     if outgoing:
-        problems += dropped(side, way.source, peer.at, port, link.name, outgoing=True)
+        problems += dropped(side, route.source, peer.at, port, link.name, outgoing=True)
     elif not side.tunnel.answers(peer):
         # Rules that drop a first packet still let in the answers to this host's own.
-        problems += dropped(side, peer.at, way.source, running.port, link.name, outgoing=False)
+        problems += dropped(side, peer.at, route.source, running.port, link.name, outgoing=False)
     shows = (f"{'to' if outgoing else 'from'} {peer.at}", f"UDP {port}", f"MTU {link.mtu}")
     yield Hop(Kind.UNDERLAY, space, link.name, what, shows, tuple(problems))

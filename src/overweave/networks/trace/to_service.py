@@ -1,4 +1,4 @@
-"""`fab trace CLIENT SERVICE`: call a service, and follow the way through its virtual address to a task."""
+"""`fab trace CLIENT SERVICE`: call a service, and follow the path through its virtual address to a task."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from overweave.remote.facts.swarm import balancer, nodes, services
 from overweave.remote.facts.swarm.services import Service
 
 from .common_network import networks_of_both, no_network
-from .follow import follow, look
+from .follow import follow, gather_ends
 from .model import Calls, Network, Stopped, Trace
 from .port import TCP, Port
 from .through_balancer import BALANCER, BalancerSandbox, from_client, name_hop, restart, virtual_hop
@@ -75,7 +75,7 @@ def trace(
         replace(result.there, target=placed.label(task)),
         replace(result.back, source=placed.label(task)),
     )
-    first, at = look(session, (client, sender), endpoint.network_id)
+    first, at = gather_ends(session, (client, sender), endpoint.network_id)
     if sender is not client:
         hop = virtual_hop(at, service, _table(session, client.host, service, endpoint.network_id))
         there, back = from_client(
@@ -157,7 +157,7 @@ def _call(
 
 
 def _to_follow(client: ContainerFact, placed: Placed, knocks: Sequence[Knock], network: str) -> str:
-    """The task whose way says the most: one that did not answer, and one on another host."""
+    """The task whose path says the most: one that did not answer, and one on another host."""
     answered = {its.task for its in knocks if its.answer}
     tasks = {name: its for name, its in placed.containers.items() if its.endpoint(network)}
     return min(

@@ -16,7 +16,7 @@ CHECKSUMS = (
     "tx-udp_tnl-segmentation",
     "tx-udp_tnl-csum-segmentation",
 )
-"""With these the card computes checksums inside VXLAN."""
+"""With these the NIC computes checksums inside VXLAN."""
 FEATURES = {
     # These need each other, so one alone would show no gain.
     OFFLOADS: (
@@ -73,7 +73,7 @@ def removal(host: str, kind: str, why: str) -> RemoveUnit:
 
 
 def _off_on_purpose(link: LinkSettings) -> bool:
-    """Preflight advises it for some cards, and a bond or a VLAN may be on top of one."""
+    """Preflight advises it for some NICs, and a bond or a VLAN may be on top of one."""
     return link.driver in (*RISKY, *PASSING_ON) and any(name in (link.off or ()) for name in CHECKSUMS)
 
 

@@ -1,4 +1,4 @@
-"""Takes back what `fab bench-overlay --tune` has kept."""
+"""Rolls back what `fab bench-overlay --tune` has kept."""
 
 from __future__ import annotations
 

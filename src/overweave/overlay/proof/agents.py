@@ -30,7 +30,7 @@ Directed = tuple[str, str]
 
 
 @dataclass(frozen=True)
-class Stand:
+class ProbeEndpoint:
     """A running container from which a host makes its checks: its name in DNS, its address on the network, a
     process on the host that is in its network namespace, and its MAC there, "" if unknown."""
 
@@ -54,7 +54,7 @@ class Answers:
 
 def run_checks(
     readers: Mapping[str, Reader],
-    stands: Mapping[str, Stand],
+    endpoints: Mapping[str, ProbeEndpoint],
     wanted: Mapping[Directed, tuple[str, ...]],
     *,
     mtu: int,
@@ -68,7 +68,7 @@ def run_checks(
     ``mtu`` in bytes is the containers'; ``patience`` is how many seconds a check waits. A host
     that can't take part is in ``lost`` and raises nothing. Raises `Interrupted`.
     """
-    agents = _Agents(stands, clock, cancel)
+    agents = _Agents(endpoints, clock, cancel)
     targets = tuple(avoid)
     try:
         agents.start(readers, mtu=mtu, patience=patience)
@@ -103,12 +103,12 @@ class _Agents:
     """A program on each host, which knows the others by number. ``lost`` says why a host takes no part any
     more."""
 
-    def __init__(self, stands: Mapping[str, Stand], clock: Clock, cancel: Cancel) -> None:
-        self._stands, self._clock, self._cancel = stands, clock, cancel
+    def __init__(self, endpoints: Mapping[str, ProbeEndpoint], clock: Clock, cancel: Cancel) -> None:
+        self._endpoints, self._clock, self._cancel = endpoints, clock, cancel
         self._token = secrets.token_hex(8)
-        self._numbers = {name: number for number, name in enumerate(stands)}
+        self._numbers = {name: number for number, name in enumerate(endpoints)}
         self._programs: dict[str, Program[AgentReport]] = {}
-        self.reports = {name: AgentReport(self._token) for name in stands}
+        self.reports = {name: AgentReport(self._token) for name in endpoints}
         self.lost: dict[str, str] = {}
 
     def start(self, readers: Mapping[str, Reader], *, mtu: int, patience: float) -> None:
@@ -116,28 +116,28 @@ class _Agents:
             str(mtu),
             str(PAYLOAD),
             f"{patience:g}",
-            str(lifetime(patience, len(self._stands))),
+            str(lifetime(patience, len(self._endpoints))),
             str(AT_ONCE),
         )
 
         def start_one(name: str) -> None:
-            stand = self._stands[name]
+            endpoint = self._endpoints[name]
             self._programs[name] = Program(
                 readers[name],
                 "proof-agent.pl",
-                (ROLE, self._token, str(self._numbers[name]), stand.address, *limits),
+                (ROLE, self._token, str(self._numbers[name]), endpoint.address, *limits),
                 self.reports[name],
                 limit=LIMIT,
-                namespace=f"/proc/{stand.pid}/ns/net",
+                namespace=f"/proc/{endpoint.pid}/ns/net",
             )
             self._wait(name, READY, READY_SECONDS)
 
         self._on_each(start_one)
 
     def introduce(self, wanted: Mapping[Directed, tuple[str, ...]], avoid: Sequence[str]) -> None:
-        """Tell those that are ready of each other and of the checks that they are to make. None of ``avoid``
+        """Send each ready agent its peers, and the checks that it is to make. None of ``avoid``
         may answer them."""
-        ready = tuple(name for name in self._stands if name not in self.lost)
+        ready = tuple(name for name in self._endpoints if name not in self.lost)
         unwanted = [f"avoid {number} {address}" for number, address in enumerate(avoid)]
         for name in ready:
             peers = [
@@ -146,8 +146,8 @@ class _Agents:
             self._programs[name].tell([*peers, *unwanted])
 
     def _peer(self, name: str, checks: Iterable[str]) -> str:
-        stand, (tcp, udp) = self._stands[name], self.reports[name].ports
-        return f"peer {self._numbers[name]} {stand.address} {stand.name} {tcp} {udp} {' '.join(checks)}"
+        endpoint, (tcp, udp) = self._endpoints[name], self.reports[name].ports
+        return f"peer {self._numbers[name]} {endpoint.address} {endpoint.name} {tcp} {udp} {' '.join(checks)}"
 
     def order(self, what: str, *, until: str, seconds: float) -> None:
         """Give the same order to all agents, and wait until each has said ``until``."""
@@ -159,7 +159,7 @@ class _Agents:
         self._on_each(order_one)
 
     def _on_each(self, work: Callable[[str], None]) -> None:
-        names = [name for name in self._stands if name not in self.lost]
+        names = [name for name in self._endpoints if name not in self.lost]
         outcome = each(names, work, cancel=self._cancel, width=width_among(len(names)))
         self.lost.update({name: error.message for name, error in outcome.errors.items()})
 
@@ -183,7 +183,7 @@ class _Agents:
         source, target = pair
         if check == "udp":
             return _datagrams(self.reports[source], self.reports[target], self._numbers[source])
-        number, address = self._numbers[target], self._stands[target].address
+        number, address = self._numbers[target], self._endpoints[target].address
         return self.reports[source].verdict(check, number, address=address, mtu=mtu, payload=PAYLOAD)
 
     def close(self) -> None:

@@ -14,7 +14,7 @@ from overweave.core.printable import one_line
 from overweave.core.protocols import Writer
 from overweave.core.render import script
 
-from .agents import PAYLOAD, Stand
+from .agents import PAYLOAD, ProbeEndpoint
 from .matrix import Verdict
 
 PORTS = range(20000, 30000)
@@ -27,7 +27,7 @@ BUSYBOX_CHECKS = ("dns", "icmp", "tcp", "mtu")
 
 def run_checks(
     writers: Mapping[str, Writer],
-    stands: Mapping[str, Stand],
+    endpoints: Mapping[str, ProbeEndpoint],
     wanted: Mapping[tuple[str, str], tuple[str, ...]],
     *,
     port: int,
@@ -38,18 +38,18 @@ def run_checks(
     addresses."""
 
     def of_host(host: str) -> dict[str, dict[str, Verdict]]:
-        names = list(stands)
+        names = list(endpoints)
         # Each host begins with the next one, so that they don't all load the first host at once.
         at = names.index(host)
-        peers = [stands[name] for name in names[at + 1 :] + names[:at] if (host, name) in wanted]
+        peers = [endpoints[name] for name in names[at + 1 :] + names[:at] if (host, name) in wanted]
         arguments = client_arguments(port, mtu, [(peer.name, peer.address) for peer in peers])
         # The exit code is that of the last check, which may be red.
-        done = writers[host].do(change_script(f"{EXEC} || :", stands[host].name, CLIENT, *arguments))
+        done = writers[host].do(change_script(f"{EXEC} || :", endpoints[host].name, CLIENT, *arguments))
         return parse_verdicts(done.stdout)
 
-    verdicts = each(stands, of_host, cancel=cancel).all()
+    verdicts = each(endpoints, of_host, cancel=cancel).all()
     return {
-        (a, b): {c: v for c, v in verdicts[a].get(stands[b].name, {}).items() if c in checks}
+        (a, b): {c: v for c, v in verdicts[a].get(endpoints[b].name, {}).items() if c in checks}
         for (a, b), checks in wanted.items()
     }
 

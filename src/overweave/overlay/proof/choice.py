@@ -64,7 +64,7 @@ def choose(
     unwanted = _pattern("--exclude", exclude or r"(?!)")
     names = tuple(name for name in NAMES if wanted.search(name) and not unwanted.search(name))
     if ("vxlan" in names or names == (CLEAR,)) and not PACKETS & set(names):
-        # These checks need packets on the way, so another check has to send some.
+        # These checks need packets in flight, so another check has to send some.
         names = tuple(name for name in NAMES if name in names or name == "icmp")
     if not any(name in CHECKS for name in names):
         raise UsageError(

@@ -16,7 +16,7 @@ from overweave.core.printable import one_line
 CHECKS = ("dns", "icmp", "udp", "connect", "tcp", "mtu", "vxlan")
 """Checks of the overlay, in the order of reports. ``udp`` is seen by the receiver, so it tests one direction
 only. ``connect`` opens a TCP connection, ``tcp`` carries 1 MiB. ``mtu`` sends a packet of the largest size
-with DF. ``vxlan``: the forwarding row leads to the other host, and packets went through the device."""
+with DF. ``vxlan``: the FDB entry leads to the other host, and packets went through the device."""
 HEAVY = ("tcp", "mtu")
 """With more than `RING_ABOVE` hosts, each host makes these checks only with its next `RING` hosts."""
 RING_ABOVE, RING = 32, 10
@@ -77,7 +77,7 @@ class Pair:
 
     @property
     def silent(self) -> bool:
-        """Whether nothing was measured. ``vxlan`` does not count, since its row is only read."""
+        """Whether nothing was measured. ``vxlan`` does not count, since its entry is only read."""
         measuring = set(self.wanted) - {"vxlan"}
         return not (measuring & self.checks.keys() if measuring else self.checks)
 
@@ -152,7 +152,7 @@ class Outside:
 
 @dataclass(frozen=True)
 class Traffic:
-    """What a host sent to the others while an encrypted overlay was tested. Others on the way can read its
+    """What a host sent to the others while an encrypted overlay was tested. Others on the path can read its
     ``clear`` packets; ``seen`` describes the first ones. ``problem`` says why the counts prove nothing, "" if
     they do."""
 
@@ -249,7 +249,7 @@ class Matrix:
 
     @property
     def clear(self) -> int:
-        """How many packets of the overlay others could read on their way."""
+        """How many packets of the overlay others could read in transit."""
         return sum(sent.clear for sent in self.traffic.values())
 
     @property

@@ -11,7 +11,7 @@ from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import Clock, Progress, Writer
 
 from . import agents, busybox, probes
-from .agents import Answers, Directed, Stand
+from .agents import Answers, Directed, ProbeEndpoint
 from .choice import Choice
 from .diagnose import causes
 from .matrix import HEAVY, Isolation, Matrix, Pair, Verdict, neighbours
@@ -51,14 +51,14 @@ def prove(
     hosts = tuple(writers)
     chosen = wanted_checks(hosts, choice)
     avoid = place.avoid if choice.isolation else {}
-    standing = not choice.fresh and place.stands.keys() == writers.keys()
+    on_anchors = not choice.fresh and place.stands.keys() == writers.keys()
     port = probes.any_port()
     with contextlib.ExitStack() as stack:
-        if standing:
-            stands = _standing(writers, place, cancel)
+        if on_anchors:
+            endpoints = _anchor_endpoints(writers, place, cancel)
         else:
             progress("", f"proof: a probe container on each of {len(hosts)} hosts")
-            stands = stack.enter_context(
+            endpoints = stack.enter_context(
                 probes.running_probes(
                     writers, image=place.image, network=place.network, port=port, cancel=cancel
                 )
@@ -78,7 +78,7 @@ def prove(
         )
         answers = agents.run_checks(
             writers,
-            stands,
+            endpoints,
             chosen,
             mtu=place.mtu,
             patience=choice.patience,
@@ -91,13 +91,13 @@ def prove(
             lacking = ", ".join(sorted(answers.no_perl))
             progress("", f"no Perl on {lacking}: checking with the containers' own tools")
             wanted, lost = _without_perl(chosen, lacking), {}
-            if standing:
+            if on_anchors:
                 stack.enter_context(
-                    probes.serving(writers, stands, image=place.image, port=port, cancel=cancel)
+                    probes.serving(writers, endpoints, image=place.image, port=port, cancel=cancel)
                 )
-            verdicts = busybox.run_checks(writers, stands, wanted, port=port, mtu=place.mtu, cancel=cancel)
+            verdicts = busybox.run_checks(writers, endpoints, wanted, port=port, mtu=place.mtu, cancel=cancel)
         traffic = stop_watching()
-        tunnels = Tunnels(place, stands, before, gather_namespaces(writers, place, cancel))
+        tunnels = Tunnels(place, endpoints, before, gather_namespaces(writers, place, cancel))
     matrix = Matrix(
         place.network,
         hosts,
@@ -105,7 +105,7 @@ def prove(
         {host: tunnels.evidence(host) for host in hosts},
         seconds=clock.monotonic() - started,
         checks=choice.overlay,
-        between="containers that stand on the network" if standing else "containers made for this proof",
+        between="containers that stand on the network" if on_anchors else "containers made for this proof",
         left_out=left_out(chosen, choice),
         without_perl=tuple(sorted(answers.no_perl)),
         isolation=tuple(_isolation_results(hosts, avoid, answers)),
@@ -115,11 +115,13 @@ def prove(
     return Observed(matrix, tunnels.rows, lost, tunnels.down, tunnels.unknown)
 
 
-def _standing(writers: Mapping[str, Writer], place: Place, cancel: Cancel) -> dict[str, Stand]:
-    def stand(host: str) -> Stand:
-        return probes.find_stand(writers[host].engine, host, place.stands[host], place.network)
+def _anchor_endpoints(
+    writers: Mapping[str, Writer], place: Place, cancel: Cancel
+) -> dict[str, ProbeEndpoint]:
+    def endpoint(host: str) -> ProbeEndpoint:
+        return probes.find_endpoint(writers[host].engine, host, place.stands[host], place.network)
 
-    return each(writers, stand, cancel=cancel).all()
+    return each(writers, endpoint, cancel=cancel).all()
 
 
 def _without_perl(

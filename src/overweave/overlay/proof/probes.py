@@ -16,7 +16,7 @@ from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import EngineReader, Writer
 from overweave.remote.facts.parsing import text, whole
 
-from .agents import Stand
+from .agents import ProbeEndpoint
 from .busybox import PORTS, server
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
@@ -49,26 +49,33 @@ def any_port() -> int:
 @contextlib.contextmanager
 def running_probes(
     writers: Mapping[str, Writer], *, image: str, network: str, port: int, cancel: Cancel
-) -> Iterator[dict[str, Stand]]:
+) -> Iterator[dict[str, ProbeEndpoint]]:
     """A probe on every host, for the length of a block. Raises if one can't be started."""
     modes = dict.fromkeys(writers, network)
     with _started(writers, modes, image=image, port=port, cancel=cancel) as names:
         yield each(
-            writers, lambda host: find_stand(writers[host].engine, host, names[host], network), cancel=cancel
+            writers,
+            lambda host: find_endpoint(writers[host].engine, host, names[host], network),
+            cancel=cancel,
         ).all()
 
 
 @contextlib.contextmanager
 def serving(
-    writers: Mapping[str, Writer], stands: Mapping[str, Stand], *, image: str, port: int, cancel: Cancel
+    writers: Mapping[str, Writer],
+    endpoints: Mapping[str, ProbeEndpoint],
+    *,
+    image: str,
+    port: int,
+    cancel: Cancel,
 ) -> Iterator[None]:
     """For the length of a block, a probe in the network namespace of each container, with a server at that
     container's address. Raises if one can't be started.
 
-    This way, engines give out no addresses. They confuse containers that had an address one after the other
+    Thus engines give out no addresses. They confuse containers that had an address one after the other
     (moby#52661: a pair was red because its probes had each other's former addresses).
     """
-    modes = {host: f"container:{anchor.name}" for host, anchor in stands.items()}
+    modes = {host: f"container:{anchor.name}" for host, anchor in endpoints.items()}
     with _started(writers, modes, image=image, port=port, cancel=cancel):
         yield
 
@@ -95,7 +102,7 @@ def _started(
             each(writers, lambda host: writers[host].engine.end_container(names[host]), cancel=cancel)
 
 
-def find_stand(engine: EngineReader, host: str, name: str, network: str) -> Stand:
+def find_endpoint(engine: EngineReader, host: str, name: str, network: str) -> ProbeEndpoint:
     """A running container to prove from. Raises `OverweaveError` if it is not on the network."""
     # Other hosts get the name and the address, so both must be valid.
     if not NAME.fullmatch(name):
@@ -113,4 +120,4 @@ def find_stand(engine: EngineReader, host: str, name: str, network: str) -> Stan
             host=host,
             hint="see `docker ps -a` there, then prove again",
         )
-    return Stand(host, name, address, pid, str(endpoint.get("MacAddress") or ""))
+    return ProbeEndpoint(host, name, address, pid, str(endpoint.get("MacAddress") or ""))

@@ -12,14 +12,14 @@ from overweave.core.findings import Outage
 
 from .matrix import ESP, WIREGUARD
 from .signs import (
-    BACK_ROW_WRONG,
+    BACK_FDB_WRONG,
     DEVICE_DOWN,
+    FDB_MISSING,
+    FDB_RIGHT,
+    FDB_WRONG,
     IN_TUNNEL,
     LOSSY,
     NO_NEIGHBOUR,
-    ROW_MISSING,
-    ROW_RIGHT,
-    ROW_WRONG,
     SILENT,
     UNDERLAY_DEAD,
     UNSEEN,
@@ -145,7 +145,7 @@ RULES = (
     ),
     rule(
         "row-wrong",
-        {ROW_WRONG},
+        {FDB_WRONG},
         but={"+udp"},
         seen="the forwarding row leads to another host",
         fix="`fab repair` writes the right one",
@@ -153,14 +153,14 @@ RULES = (
     ),
     rule(
         "other-address",
-        {ROW_WRONG, "+udp"},
+        {FDB_WRONG, "+udp"},
         seen="packets pass, but by a row that leads to another address than the host advertises",
         fix="`fab status` shows what the engines advertise; `fab repair` writes the right row",
         issues=("moby#17248",),
     ),
     rule(
         "row-missing",
-        {ROW_MISSING},
+        {FDB_MISSING},
         but={"+udp"},
         seen="the forwarding row is missing",
         fix="`fab repair` writes it; if names are missing too, `fab doctor` looks at the gossip",
@@ -169,23 +169,23 @@ RULES = (
     rule(
         "row-missing",
         {"-udp", NO_NEIGHBOUR},
-        but={BACK_ROW_WRONG, "-back u:udp-4789"},
+        but={BACK_FDB_WRONG, "-back u:udp-4789"},
         seen="the neighbour row is missing, and the engine finds nobody who knows the address",
         fix="`fab repair` writes it",
         issues=("moby#35807",),
     ),
     rule(
         "vxlan-swallowed",
-        {"-udp", ROW_RIGHT, "+u:udp-4789"},
-        but={BACK_ROW_WRONG, "+icmp", "-back u:udp-4789"},
+        {"-udp", FDB_RIGHT, "+u:udp-4789"},
+        but={BACK_FDB_WRONG, "+icmp", "-back u:udp-4789"},
         seen="the rows are right, other VXLAN packets arrive, these don't: they come from another "
         "address than the rows have, or a device on the way is down",
         fix="`fab doctor` names routes with another source address; `fab trace` shows the hop",
     ),
     rule(
         "vxlan-lost",
-        {"-udp", ROW_RIGHT},
-        but={BACK_ROW_WRONG, "+icmp", "-back u:udp-4789"},
+        {"-udp", FDB_RIGHT},
+        but={BACK_FDB_WRONG, "+icmp", "-back u:udp-4789"},
         seen="the rows are right and packets don't arrive",
         fix="open UDP {vxlan} from {at_a} to {at_b}; `fab preflight` names the rule that drops it",
         issues=("moby#29979", "moby#33416"),
@@ -239,9 +239,9 @@ RULES = (
         fix="`fab status` shows whether the store is reachable from {a}; `fab doctor` looks at the endpoints",
         issues=("moby#19376",),
     ),
-    replace(UNEXPLAINED, signs=frozenset({"-udp"}), but=frozenset({BACK_ROW_WRONG, "-back u:udp-4789"})),
+    replace(UNEXPLAINED, signs=frozenset({"-udp"}), but=frozenset({BACK_FDB_WRONG, "-back u:udp-4789"})),
     # Where only the other direction loses packets, this one lacks only answers, and the other has the cause.
-    replace(UNEXPLAINED, but=frozenset({"-back udp", "-back u:udp-4789", BACK_ROW_WRONG})),
+    replace(UNEXPLAINED, but=frozenset({"-back udp", "-back u:udp-4789", BACK_FDB_WRONG})),
     rule(
         "loss",
         {LOSSY},

@@ -14,15 +14,15 @@ SILENT = "silent"
 LOSSY = "lossy"
 UNSEEN = "unseen"
 """In the gossip, one of the two engines does not see the other alive."""
-ROW_MISSING, ROW_WRONG, ROW_RIGHT = "row missing", "row wrong", "row right"
+FDB_MISSING, FDB_WRONG, FDB_RIGHT = "row missing", "row wrong", "row right"
 NO_NEIGHBOUR = "no neighbour"
-"""There is no neighbour row even after packets were sent: the engine asked its peers, and none knew one."""
-BACK_ROW_WRONG = "back row wrong"
-"""The kernel drops packets of a container if they come from another host than its own permanent row for that
-container says (vxlan_snoop in drivers/net/vxlan: static entries don't migrate). So a wrong row breaks both
-directions."""
+"""There is no neighbour entry even after packets were sent: the engine asked its peers, and none knew one."""
+BACK_FDB_WRONG = "back row wrong"
+"""The kernel drops packets of a container if they come from another host than its own permanent entry for
+that container says (vxlan_snoop in drivers/net/vxlan: static entries don't migrate). So a wrong entry breaks
+both directions."""
 DEVICE_DOWN = "device down"
-"""The vxlan device of one of the two hosts is down, and its neighbour rows are gone."""
+"""The vxlan device of one of the two hosts is down, and its neighbour entries are gone."""
 UNDERLAY_DEAD = "underlay dead"
 """Nothing that was sent between the two hosts arrived."""
 IN_TUNNEL = "in tunnel"
@@ -34,8 +34,8 @@ class Context:
     """What is known besides the verdicts.
 
     ``vteps``: the hosts' underlay addresses. ``rows``: the VTEP to which a host sends packets for another
-    one's container, "" for none, missing if unknown. ``unknown``: pairs whose first host had no neighbour row
-    for the container of the second after the checks. ``unseen``: the hosts that a host's engine does not see
+    one's container, "" for none, missing if unknown. ``unknown``: pairs whose source had no neighbour entry
+    for the target's container after the checks. ``unseen``: the hosts that a host's engine does not see
     in the gossip. ``lost``: why a host took no part. ``down``: hosts whose vxlan device is down. ``largest``:
     bytes of the largest packet that the underlay carries, if that is not enough. ``vxlan``: the UDP port of
     VXLAN. ``foreign``: no deployment has made the network, so `network:` in the inventory is not about it.
@@ -68,7 +68,7 @@ def of_pair(pair: Pair, matrix: Matrix, context: Context) -> frozenset[str]:
     if b in context.unseen.get(a, ()) or a in context.unseen.get(b, ()):
         signs.add(UNSEEN)
     if (a, b) in context.rows:
-        signs.add(_sign_of_row((a, b), context))
+        signs.add(_sign_of_fdb((a, b), context))
     if (a, b) in context.unknown:
         signs.add(NO_NEIGHBOUR)
     if {a, b} & context.down:
@@ -81,16 +81,16 @@ def of_pair(pair: Pair, matrix: Matrix, context: Context) -> frozenset[str]:
         signs.add(UNDERLAY_DEAD)
     back = matrix.pair(b, a)
     if back is not None and back.failed:
-        if "vxlan" in back.failed and (b, a) in context.rows and _sign_of_row((b, a), context) == ROW_WRONG:
-            signs.add(BACK_ROW_WRONG)
+        if "vxlan" in back.failed and (b, a) in context.rows and _sign_of_fdb((b, a), context) == FDB_WRONG:
+            signs.add(BACK_FDB_WRONG)
         signs |= {f"-back u:{check}" for check in back.underlay_failed}
         signs |= {f"-back {sign[1:]}" for sign in _signs_of_checks(back) if sign[0] == "-"}
     return frozenset(signs)
 
 
-def _sign_of_row(pair: tuple[str, str], context: Context) -> str:
-    row = context.rows[pair]
-    return ROW_MISSING if not row else ROW_RIGHT if row == context.vteps.get(pair[1]) else ROW_WRONG
+def _sign_of_fdb(pair: tuple[str, str], context: Context) -> str:
+    entry = context.rows[pair]
+    return FDB_MISSING if not entry else FDB_RIGHT if entry == context.vteps.get(pair[1]) else FDB_WRONG
 
 
 def _signs_of_checks(pair: Pair) -> set[str]:

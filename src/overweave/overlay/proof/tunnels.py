@@ -11,7 +11,7 @@ from overweave.core.protocols import Reader
 from overweave.remote.facts import namespaces
 from overweave.remote.facts.namespaces import Namespace
 
-from .agents import Directed, Stand
+from .agents import Directed, ProbeEndpoint
 from .matrix import Evidence, Verdict
 from .place import Place
 
@@ -26,7 +26,7 @@ def gather_namespaces(readers: Mapping[str, Reader], place: Place, cancel: Cance
         (result,) = readers[name].ask(asked.query)
         return namespaces.newest(namespaces.parse_namespaces(result, asked.mark), place.network_id) or NOWHERE
 
-    # For a host that went away meanwhile, its agent or its missing rows say so.
+    # For a host that went away meanwhile, its agent or its missing entries say so.
     return dict.fromkeys(readers, NOWHERE) | each(readers, of_host, cancel=cancel).values
 
 
@@ -35,17 +35,17 @@ class Tunnels:
     """The network's namespace on each host, ``before`` the checks and ``after`` them."""
 
     place: Place
-    stands: Mapping[str, Stand]
+    endpoints: Mapping[str, ProbeEndpoint]
     before: Mapping[str, Namespace]
     after: Mapping[str, Namespace]
 
     @cached_property
     def rows(self) -> Mapping[Directed, str]:
-        """The VTEP to which a host sends packets for another one's container, "" without a forwarding row."""
+        """The VTEP to which a host sends packets for another one's container, "" without an FDB entry."""
         return {
-            (a, b): namespace.vtep_of(stand.address, stand.mac)
+            (a, b): namespace.vtep_of(endpoint.address, endpoint.mac)
             for a, namespace in self.after.items()
-            for b, stand in self.stands.items()
+            for b, endpoint in self.endpoints.items()
             if a != b and namespace.links
         }
 
@@ -58,11 +58,11 @@ class Tunnels:
 
     @property
     def unknown(self) -> frozenset[Directed]:
-        """Pairs whose first host still has no neighbour row for the container of the second."""
+        """Pairs whose first host still has no neighbour entry for the container of the second."""
         return frozenset(
             (a, b)
             for a, b in self.rows
-            if self.after[a].bridged and not self.after[a].knows(self.stands[b].address)
+            if self.after[a].bridged and not self.after[a].knows(self.endpoints[b].address)
         )
 
     def evidence(self, host: str) -> Evidence:
@@ -75,15 +75,15 @@ class Tunnels:
         )
 
     def verdict(self, pair: Directed) -> Verdict | None:
-        """Of the check ``vxlan``: the row leads to the other host, and packets went through the device."""
+        """Of the check ``vxlan``: the entry leads to the other host, and packets went through the device."""
         if pair not in self.rows:
             return None
         source, target = pair
-        row, evidence = self.rows[pair], self.evidence(source)
-        if not row:
+        entry, evidence = self.rows[pair], self.evidence(source)
+        if not entry:
             return Verdict(False, "no forwarding row")
         if evidence.sent > 0:
-            return Verdict(row == self.place.vteps[target], f"VNI {evidence.vni} to {row}")
-        late = not self.before[source].knows(self.stands[target].address)
+            return Verdict(entry == self.place.vteps[target], f"VNI {evidence.vni} to {entry}")
+        late = not self.before[source].knows(self.endpoints[target].address)
         why = ": the neighbour row came while it was checked" if late else ""
         return Verdict(False, f"no packet went through the vxlan device{why}")

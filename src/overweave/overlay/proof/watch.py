@@ -1,7 +1,7 @@
-"""Watches the cards of all hosts while an encrypted overlay is tested: is anything sent in clear?
+"""Watches the interfaces of all hosts while an encrypted overlay is tested: is anything sent in clear?
 
 A program on each host sees what leaves it. That covers every packet between the hosts, because each leaves
-one of them. What arrives is not looked at: some kernels show decrypted packets there.
+one of them. What arrives is not inspected: some kernels show decrypted packets there.
 """
 
 from __future__ import annotations

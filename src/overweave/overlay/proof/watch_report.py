@@ -1,4 +1,4 @@
-"""What the program that watches one host's card reports (templates/proof-watch.pl). Its lines are not
+"""What the program that watches one host's interface reports (templates/proof-watch.pl). Its lines are not
 trusted."""
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ from tests.unit.networks.trace.sides import (
 
 from overweave.core.command import Result, query
 from overweave.networks.trace.build import (
-    mended,
+    after_lookup,
     network_of,
     place_of,
     places,
@@ -440,13 +440,13 @@ def test_it_is_ok_only_if_all_is_right_and_all_packets_arrive():
 
 def test_a_row_that_came_with_the_first_packet_is_a_note_and_no_problem():
     before = traced(first=side(1, overlay=rows(1, neighbours=())))
-    after = mended(before, traced())
+    after = after_lookup(before, traced())
     assert after.ok
     assert after.notes == (
         "host1 had no neighbour row 10.211.0.2 until a packet asked for it: its engine looked it up",
     )
-    assert not mended(before, before).ok
-    assert mended(before, before).notes == ()
+    assert not after_lookup(before, before).ok
+    assert after_lookup(before, before).notes == ()
 
 
 def sights(trace, *, requests, replies, length=84):

@@ -14,7 +14,7 @@ from overweave.overlay.proof.agents import (
     HEAVY_SECONDS,
     LIGHT_SECONDS,
     READY_SECONDS,
-    Stand,
+    ProbeEndpoint,
     lifetime,
     run_checks,
 )
@@ -122,7 +122,7 @@ def fleet(**fates):
 
 def run(there, checks=CHECKS, cancel=None, avoid=None, patience=3.0):
     stands = {
-        name: Stand(name, f"probe-{name}", c.host.access.address, 100 + n)
+        name: ProbeEndpoint(name, f"probe-{name}", c.host.access.address, 100 + n)
         for n, (name, c) in enumerate(there.items())
     }
     wanted = {(a, b): checks for a in there for b in there if a != b}

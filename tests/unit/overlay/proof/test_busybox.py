@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from overweave.core.command import Result
 from overweave.core.parallel import Cancel
-from overweave.overlay.proof.agents import Stand
+from overweave.overlay.proof.agents import ProbeEndpoint
 from overweave.overlay.proof.busybox import (
     BUSYBOX_CHECKS,
     CLIENT,
@@ -257,7 +257,7 @@ class Docker:
 
 def test_one_exec_a_host_begins_with_the_host_after_it_and_leaves_out_what_is_not_wanted():
     hosts = {name: Docker(name) for name in "abc"}
-    stands = {n: Stand(n, f"probe-{n}", f"10.211.0.{i}", 1) for i, n in enumerate(hosts, start=1)}
+    stands = {n: ProbeEndpoint(n, f"probe-{n}", f"10.211.0.{i}", 1) for i, n in enumerate(hosts, start=1)}
     wanted = {(a, b): ("dns", "tcp", "udp") for a in "abc" for b in "abc" if a != b}
     del wanted["c", "b"]
     found = run_checks(hosts, stands, wanted, port=20070, mtu=1450, cancel=Cancel())

@@ -8,8 +8,8 @@ from tests.contract.fakes import FakeEngine, saved_image
 from overweave.core.errors import EngineError, Interrupted, OverweaveError
 from overweave.core.model import PROBE_LABEL, Archive
 from overweave.core.parallel import Cancel
-from overweave.overlay.proof.agents import Stand
-from overweave.overlay.proof.probes import LIFETIME, find_stand, probe_spec, running_probes, serving
+from overweave.overlay.proof.agents import ProbeEndpoint
+from overweave.overlay.proof.probes import LIFETIME, find_endpoint, probe_spec, running_probes, serving
 
 IMAGE = "busybox:1.36"
 NETWORK = {"Name": "blue", "Driver": "overlay", "IPAM": {"Config": []}, "Options": {}}
@@ -129,7 +129,7 @@ def inspected(address="10.211.0.2", pid=1234, network="blue"):
 
 
 def test_a_container_that_stands_on_the_network():
-    assert find_stand(Told(inspected()), "a", "anchor_1.x-y", "blue") == Stand(
+    assert find_endpoint(Told(inspected()), "a", "anchor_1.x-y", "blue") == ProbeEndpoint(
         "a", "anchor_1.x-y", "10.211.0.2", 1234, "02:42:0a:d3:00:02"
     )
 
@@ -157,7 +157,7 @@ def test_a_container_that_stands_on_the_network():
 )
 def test_one_that_is_not_on_it_or_of_which_the_engine_lies_is_an_error(found):
     with pytest.raises(OverweaveError) as caught:
-        find_stand(Told(found), "a", "anchor", "blue")
+        find_endpoint(Told(found), "a", "anchor", "blue")
     assert str(caught.value) == (
         "a: anchor has no address on blue, or does not run\n  -> see `docker ps -a` there, then prove again"
     )
@@ -166,5 +166,5 @@ def test_one_that_is_not_on_it_or_of_which_the_engine_lies_is_an_error(found):
 @pytest.mark.parametrize("name", ["", "a b", "x\nend", "-x", "é"])
 def test_a_name_that_docker_would_not_give_is_told_to_nobody(name):
     with pytest.raises(OverweaveError) as caught:
-        find_stand(Told(inspected()), "a", name, "blue")
+        find_endpoint(Told(inspected()), "a", name, "blue")
     assert str(caught.value) == f"a: {name!r} is not a container's name\n  -> see `docker ps` there"

@@ -6,10 +6,10 @@ import pytest
 
 from overweave.overlay.proof.matrix import CHECKS, UNDERLAY, Pair
 from overweave.overlay.proof.signs import (
+    FDB_MISSING,
+    FDB_RIGHT,
+    FDB_WRONG,
     LOSSY,
-    ROW_MISSING,
-    ROW_RIGHT,
-    ROW_WRONG,
     SILENT,
     UNDERLAY_DEAD,
     UNSEEN,
@@ -45,11 +45,11 @@ def test_the_underlay_and_the_other_direction():
 
 
 @pytest.mark.parametrize(
-    ("row", "sign"), [("10.0.0.2", ROW_RIGHT), ("10.0.0.3", ROW_WRONG), ("", ROW_MISSING), (None, None)]
+    ("row", "sign"), [("10.0.0.2", FDB_RIGHT), ("10.0.0.3", FDB_WRONG), ("", FDB_MISSING), (None, None)]
 )
 def test_the_row_to_the_other_host(row, sign):
     rows = {("b", "a"): "10.9.9.9"} | ({("a", "b"): row} if row is not None else {})
-    found = signs(pair("a", "b"), rows=rows) & {ROW_RIGHT, ROW_WRONG, ROW_MISSING}
+    found = signs(pair("a", "b"), rows=rows) & {FDB_RIGHT, FDB_WRONG, FDB_MISSING}
     assert found == ({sign} if sign else set())
 
 

@@ -1,4 +1,4 @@
-"""Why ways to a service are red: what kernels, firewalls and the ingress network explain."""
+"""Why paths to a service are red: what kernels, firewalls and the ingress network explain."""
 
 from __future__ import annotations
 

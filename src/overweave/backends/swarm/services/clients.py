@@ -50,7 +50,7 @@ def on_networks(session: Session, site: Site, networks: Mapping[str, str]) -> It
 def _there(session: Session, site: Site, network_id: str, network: str) -> dict[str, Spot | str]:
     """Has "" for a host that needs a client, and can get one."""
 
-    def look(host: str) -> Spot | str:
+    def find_spot(host: str) -> Spot | str:
         engine = site.facts.hosts[host].engine
         # The oldest first: it is the least likely to end meanwhile.
         for its in reversed(engine.containers if isinstance(engine, Engine) else ()):
@@ -59,7 +59,7 @@ def _there(session: Session, site: Site, network_id: str, network: str) -> dict[
                 return spot
         return "; ".join(site.closed.get(host, ()))
 
-    return each(session.fleet.names, look, cancel=session.cancel).all()
+    return each(session.fleet.names, find_spot, cancel=session.cancel).all()
 
 
 def _spot(session: Session, host: str, container: str, network_id: str) -> Spot | None:

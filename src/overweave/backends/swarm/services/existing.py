@@ -29,7 +29,7 @@ from .results import ExistingProof, Proven, Way
 from .site import Site, site_of
 
 TURNS = (2, 12)
-"""Knocks at a balancer for each task, in the first try and in the second. Tasks take turns, but real clients
+"""SYN probes to a balancer for each task, in the first and the second try. Tasks take turns, but real clients
 take some of the turns away."""
 GOSSIP_SECONDS = 1.0
 """Before the second try: a host that has just joined a network is still learning its names."""
@@ -155,7 +155,7 @@ def _explained(session: Session, site: Site, proof: ExistingProof) -> ExistingPr
 
 
 def _published(service: Service, way: Way, node: str) -> Iterator[Published]:
-    """The ports of a node that belong to a way."""
+    """The ports of a node that belong to a path."""
     on_overlay = service.networks or any(port.mesh for port in service.ports)
     for port in (port for port in service.ports if ways.port_label(port) == way.at):
         if port.mesh:

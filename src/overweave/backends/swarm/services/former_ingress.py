@@ -13,7 +13,7 @@ from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 
 
-def look_without_former_ingress(session: Session) -> FleetFacts:
+def gather_without_former_ingress(session: Session) -> FleetFacts:
     """Gather facts until all engines have followed a removal. Raises `Refused` for those that don't."""
     latest: list[FleetFacts] = []
 

@@ -1,4 +1,4 @@
-"""The result of a proof of services: every way to a replica on every host, from every host. Pure."""
+"""The result of a proof of services: every path to a replica on every host, from every host. Pure."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from .large import STALLS
 
 ROBIN, VIRTUAL, HOST_PORT, MESH_PORT = "round robin", "virtual address", "host port", "mesh port"
 KINDS = (ROBIN, VIRTUAL, HOST_PORT, MESH_PORT)
-"""The ways to a replica: a name with the address of each one (``--endpoint-mode dnsrr``); a name with a
+"""The paths to a replica: a name with the address of each one (``--endpoint-mode dnsrr``); a name with a
 single address, which the kernel balances over all (``vip``); a port of each host that has one
 (``mode=host``); a port of all hosts, which the routing mesh forwards to any one (``mode=ingress``)."""
 NEEDS_IPVS = (VIRTUAL, MESH_PORT)
-"""The ways that the kernel's IPVS balances."""
+"""The paths that the kernel's IPVS balances."""
 LARGE = "large answer"
 
 
 @dataclass(frozen=True)
 class ServiceProof:
-    """``checks``: the verdict for each way, from each host. ``without_ipvs``: hosts whose kernel lacks IPVS.
+    """``checks``: the verdict for each path, from each host. ``without_ipvs``: hosts whose kernel lacks IPVS.
     ``without_ingress``: the swarm lacks the network of the routing mesh. ``large``: how a large answer came
     through the mesh to each host. ``left_out``: why a host took no part. ``dropped``: firewall rules."""
 
@@ -52,7 +52,7 @@ class ServiceProof:
 
     @property
     def red(self) -> tuple[tuple[str, str], ...]:
-        """Host and way of each check that failed."""
+        """Host and path of each check that failed."""
         return tuple(cell for cell, verdict in self.verdicts.items() if is_red(verdict))
 
     @property
@@ -91,7 +91,7 @@ def judge_round_robin(answers: Mapping[str, tuple[str, ...]], nodes: Mapping[str
 def judge_virtual_address(
     answers: Mapping[str, tuple[str, ...]], nodes: Mapping[str, str], *, least: int
 ) -> Verdict:
-    """Judges a name whose single address stands for all replicas. At least ``least`` of them must answer."""
+    """Judges a name whose single address represents all replicas. At least ``least`` of them must answer."""
     if not answers:
         return Verdict(False, UNKNOWN)
     if len(answers) > 1:

@@ -152,7 +152,7 @@ def ask(
     *,
     cancel: Cancel,
 ) -> dict[str, dict[str, Verdict]]:
-    """Test every way from every host: names from the host's container on the overlay, ports from the host
+    """Test every path from every host: names from the host's container on the overlay, ports from the host
     itself. ``containers``: our container on each host."""
 
     nodes = services.nodes

@@ -10,7 +10,7 @@ from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.service_tasks import Placed
 
 NAME, TASKS_NAME, EACH_TASK = "name", "tasks name", "each task"
-"""More ways than those in `matrix`: ``NAME`` and ``tasks.NAME`` resolve; each task answers at its address."""
+"""Paths beyond those in `matrix`: ``NAME`` and ``tasks.NAME`` resolve; each task answers at its address."""
 
 
 @dataclass(frozen=True)

@@ -15,7 +15,7 @@ from overweave.remote.facts.engine import Engine
 
 from . import causes, large
 from . import probe as services
-from .former_ingress import look_without_former_ingress
+from .former_ingress import gather_without_former_ingress
 from .matrix import MESH_PORT, NEEDS_IPVS, ServiceProof
 from .published import Published
 from .site import Site, site_of
@@ -29,7 +29,7 @@ def prove(session: Session) -> ServiceProof:
     container of Overweave on it.
     """
     place.refuse_one(session)
-    facts = look_without_former_ingress(session)
+    facts = gather_without_former_ingress(session)
     fleet = session.fleet
     started = session.clock.monotonic()
     site = site_of(facts)

@@ -1,4 +1,4 @@
-"""The ways to a user's service: what each host has to try, and what the answers prove. Pure."""
+"""The paths to a user's service: what each host has to try, and what the answers prove. Pure."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from .site import Site
 
 @dataclass(frozen=True)
 class Door:
-    """Where to knock. ``only`` is the one task behind it. ``every``: a balancer must reach all tasks."""
+    """A target to probe. ``only`` is the one task behind it. ``every``: a balancer must reach all tasks."""
 
     label: str
     to: tuple[str, int]
@@ -30,7 +30,7 @@ class Door:
 
 @dataclass(frozen=True)
 class Attempt:
-    """From a spot, knock at ``doors``, or resolve ``name`` to the ``expected`` addresses."""
+    """From a spot, send SYN probes to ``doors``, or resolve ``name`` to the ``expected`` addresses."""
 
     spot: Spot
     doors: tuple[Door, ...] = ()
@@ -115,7 +115,7 @@ def published_by(task: Task, port: Port) -> Port | None:
 
 
 def wanted(ways: Sequence[Planned], times: int) -> dict[Spot, Wanted]:
-    """``times``: how often to knock at a balancer that must reach all tasks."""
+    """``times``: how many SYN probes go to a balancer that must reach all tasks."""
     by_spot: dict[Spot, list[Attempt]] = {}
     for attempt in (its for way in ways for its in way.attempts.values() if isinstance(its, Attempt)):
         by_spot.setdefault(attempt.spot, []).append(attempt)
