@@ -8,9 +8,9 @@ from tests.unit.remote.test_apply import Hosts, error_of
 
 from overweave.core.command import Secret
 from overweave.core.errors import DeadlineExceeded
-from overweave.remote.apply.store_access import SECONDS
 from overweave.remote.facts.credentials import AGENT_RULES, ENGINE_RULES, Credentials
 from overweave.remote.steps import GrantAccess
+from overweave.remote.steps.store_access import SECONDS
 
 ALL = Credentials(Secret("key"), Secret("of-agents"), Secret("of-engines"), MANAGEMENT)
 

@@ -10,8 +10,6 @@ from tests.contract.fakes import FakeClock, FakeHost, FakeStore
 from overweave.core.errors import OverweaveError
 from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel
-from overweave.remote.apply.perform import perform
-from overweave.remote.apply.store_program import refuse_dying
 from overweave.remote.apply.world import World
 from overweave.remote.facts.store.service import UNIT, UNIT_FILE
 from overweave.remote.steps import (
@@ -22,6 +20,7 @@ from overweave.remote.steps import (
     RunService,
     StartService,
 )
+from overweave.remote.steps.store_program import refuse_dying
 from overweave.remote.stores.consul import DATA
 
 DOCKER = """\
@@ -82,7 +81,7 @@ class Place:
 
     def do(self, step):
         world = World({"h": self.host}, FakeStore(), FakeClock(), Cancel(), lambda host, text: None)
-        perform(step, world)
+        step.run(world)
 
     @property
     def log(self):

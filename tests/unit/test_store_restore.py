@@ -7,10 +7,10 @@ from tests.contract.fakes import FakeStore, snapshot
 from tests.unit.remote.test_apply import Hosts, error_of
 
 from overweave.core.errors import DeadlineExceeded, StoreError
-from overweave.remote.apply.store_restore import LEADER_SECONDS, REGISTERED_SECONDS
 from overweave.remote.facts.store import consul as facts
 from overweave.remote.facts.store.records import ENDPOINTS, NETWORKS, OVERLAYS, SUBNETS
 from overweave.remote.steps import RestoreKeys, RestoreStore
+from overweave.remote.steps.store_restore import LEADER_SECONDS, REGISTERED_SECONDS
 from overweave.remote.stores.consul import NODES
 
 NODE = "10.0.0.1:2376"

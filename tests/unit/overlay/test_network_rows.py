@@ -8,7 +8,6 @@ from tests.contract.fakes import FakeClock, FakeHost, FakeStore
 from overweave.core.errors import CommandFailed
 from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel
-from overweave.remote.apply.forwarding import remove_vxlan, repair_entries
 from overweave.remote.apply.world import World
 from overweave.remote.facts.namespaces import FOLDER
 from overweave.remote.steps import MendRows, RemoveVxlan, Row
@@ -76,7 +75,7 @@ def test_rows_are_written_and_dropped(kernel):
         drop_neighbours=("10.9.0.3",),
         drop_forwarding=(("02:03", "10.0.0.3"),),
     )
-    repair_entries(step, world_of(kernel))
+    step.run(world_of(kernel))
     assert kernel.calls() == [
         "bridge fdb replace 02:02 dev vxlan0 dst 10.0.0.2 self permanent",
         "ip neigh replace 10.9.0.2 lladdr 02:02 dev vxlan0 nud permanent",
@@ -87,12 +86,12 @@ def test_rows_are_written_and_dropped(kernel):
 
 def test_rows_are_input_and_not_words_of_which_linux_takes_only_so_many(kernel):
     (kernel.folder / "1-aaaaaaaaaa").touch()
-    repair_entries(mend(drop_neighbours=tuple(f"10.211.100.{n:0100}" for n in range(1500))), world_of(kernel))
+    mend(drop_neighbours=tuple(f"10.211.100.{n:0100}" for n in range(1500))).run(world_of(kernel))
     assert len(kernel.calls()) == 1500
 
 
 def test_a_namespace_that_went_has_no_rows_to_mend(kernel):
-    repair_entries(mend(write=(Row("10.9.0.2", "02:02", "10.0.0.2"),)), world_of(kernel))
+    mend(write=(Row("10.9.0.2", "02:02", "10.0.0.2"),)).run(world_of(kernel))
     assert kernel.calls() == []
 
 
@@ -101,14 +100,14 @@ def left(path="", with_namespace=False):
 
 
 def test_a_device_that_was_left_goes(kernel):
-    remove_vxlan(left(), world_of(kernel))
+    left().run(world_of(kernel))
     assert kernel.calls() == REMOVED
 
 
 @pytest.mark.parametrize("detail", ["", LEFT.replace("id 256", "id 2567")])
 def test_a_device_that_is_gone_or_another_now_is_let_be(kernel, detail):
     kernel.says(detail=detail)
-    remove_vxlan(left(), world_of(kernel))
+    left().run(world_of(kernel))
     assert kernel.calls() == []
 
 
@@ -123,7 +122,7 @@ def test_a_device_that_is_gone_or_another_now_is_let_be(kernel, detail):
 def test_a_device_that_somebody_uses_by_now_stays(kernel, answers):
     kernel.says(**answers)
     with pytest.raises(CommandFailed) as caught:
-        remove_vxlan(left(), world_of(kernel))
+        left().run(world_of(kernel))
     assert caught.value.output.strip() == "it has an address or a bridge now, so somebody uses it"
     assert kernel.calls() == []
 
@@ -131,7 +130,7 @@ def test_a_device_that_somebody_uses_by_now_stays(kernel, answers):
 def test_a_namespace_of_docker_goes_with_its_device_which_has_a_bridge_there(kernel):
     (kernel.folder / "1-a").touch()
     kernel.says(detail=LEFT.replace("state DOWN", "master br0 state DOWN"))
-    remove_vxlan(left(f"{FOLDER}/1-a", with_namespace=True), world_of(kernel))
+    left(f"{FOLDER}/1-a", with_namespace=True).run(world_of(kernel))
     assert kernel.calls() == REMOVED
     assert list(kernel.folder.iterdir()) == []
 
@@ -146,6 +145,6 @@ def test_a_namespace_that_has_a_container_or_can_not_be_looked_at_stays(kernel, 
     else:
         (kernel.root / "veth").unlink()
     with pytest.raises(CommandFailed):
-        remove_vxlan(left(f"{FOLDER}/1-a", with_namespace=True), world_of(kernel))
+        left(f"{FOLDER}/1-a", with_namespace=True).run(world_of(kernel))
     assert kernel.calls() == []
     assert [p.name for p in kernel.folder.iterdir()] == ["1-a"]

@@ -23,16 +23,13 @@ from overweave.core.errors import (
 from overweave.core.model import Access, Archive, Host
 from overweave.core.parallel import Cancel
 from overweave.lab.waiting import wait_for
-from overweave.remote.apply.forget_agent import GONE_SECONDS
-from overweave.remote.apply.gossip import GOSSIP_SECONDS, view
 from overweave.remote.apply.run import apply
-from overweave.remote.apply.store_keys import LEADER_SECONDS
 from overweave.remote.apply.world import Done, World
 from overweave.remote.facts.before import PATH as RECORD_PATH
 from overweave.remote.facts.before import Before
 from overweave.remote.facts.store.address_mask import parse_mask, value_of, with_taken
 from overweave.remote.gossip.events import Left
-from overweave.remote.gossip.exchange import PORT
+from overweave.remote.gossip.exchange import PORT, view
 from overweave.remote.gossip.messages import Member
 from overweave.remote.steps import (
     AwaitLeader,
@@ -61,6 +58,9 @@ from overweave.remote.steps import (
     WriteFile,
     make_plan,
 )
+from overweave.remote.steps.consul_servers import FORGET_SECONDS
+from overweave.remote.steps.gossip import GOSSIP_SECONDS
+from overweave.remote.steps.store_keys import LEADER_SECONDS
 
 DROP_IN = "/etc/systemd/system/docker.service.d/zz-overweave.conf"
 NETWORK = {"Name": "n", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}, "Options": {}}
@@ -897,7 +897,7 @@ def test_an_agent_that_stays_is_told(hosts):
     hosts.store.join("host3", "10.0.0.3")
     hosts.store.force_leave = lambda node: None
     assert error_of(lambda: hosts.do(ForgetAgent("a", "why", "host3")), DeadlineExceeded) == (
-        f"a: the store still lists its agent host3: not within {GONE_SECONDS:g} s\n"
+        f"a: the store still lists its agent host3: not within {FORGET_SECONDS:g} s\n"
         "  -> does that host still run? `fab store-status` shows it"
     )
 

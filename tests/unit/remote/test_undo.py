@@ -8,12 +8,14 @@ import subprocess
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from tests.contract.fakes import FakeHost
+from tests.contract.fakes import FakeClock, FakeHost
 
 from overweave.core.command import Secret, change_script
-from overweave.core.errors import CommandFailed
+from overweave.core.errors import CommandFailed, OverweaveError
 from overweave.core.model import Access, Archive, Host
+from overweave.core.parallel import Cancel
 from overweave.remote import undo
+from overweave.remote.apply.run import apply
 from overweave.remote.facts.before import Before
 from overweave.remote.steps import (
     AwaitLeader,
@@ -30,13 +32,17 @@ from overweave.remote.steps import (
     RestartEngine,
     RunContainer,
     RunService,
+    Stage,
     StartContainer,
     StartService,
     WriteFile,
     WriteSecret,
+    make_plan,
 )
 from overweave.remote.steps.base import HostStep
-from overweave.remote.undo import Note, note_of
+from overweave.remote.steps.engine import _REMOVE_IMAGE
+from overweave.remote.steps.world import World
+from overweave.remote.undo import Note
 
 HOSTILE = 'it\'s $(a) `b`\n"c" \\ ü'
 
@@ -175,7 +181,7 @@ FORMER = {
             RestartEngine("h", "w", ("w", "db")),
             Note("restart", 'sh "${0%/*}/take-back" start w db\n'),
         ),
-        (ProvideImage("h", "w", "i:1", Archive("x")), Note("engine", undo._REMOVE_IMAGE.format("i:1"))),
+        (ProvideImage("h", "w", "i:1", Archive("x")), Note("engine", _REMOVE_IMAGE.format("i:1"))),
         (
             RunContainer("h", "w", "c", {}, new_volumes=("v",)),
             Note(
@@ -200,7 +206,7 @@ FORMER = {
     ],
 )
 def test_how_each_step_is_taken_back(step, note):
-    assert note_of(step) == note
+    assert step.undo() == note
 
 
 @pytest.fixture
@@ -221,7 +227,7 @@ def files(host):
 
 
 def note(host, step_or_note):
-    found = step_or_note if isinstance(step_or_note, Note) else note_of(step_or_note)
+    found = step_or_note if isinstance(step_or_note, Note) else step_or_note.undo()
     host.do(undo.write_down(found))
 
 
@@ -331,7 +337,7 @@ def test_what_was_set_aside_goes_when_all_is_settled(host):
 
 def test_what_a_store_ran_in_goes_when_its_move_is_settled():
     def settled(step):
-        _, note = undo.set_aside(step)
+        _, note = step.set_aside()
         assert note.kind == "settle"
         return [line.partition(" || ")[2].partition(" > ")[0] for line in note.text.splitlines()]
 
@@ -341,7 +347,7 @@ def test_what_a_store_ran_in_goes_when_its_move_is_settled():
         "docker rmi consul:1",
     ]
     assert len(settled(MoveStore("h", "w", "service"))) == 2, "an image that was there before stays"
-    _, note = undo.set_aside(MoveStore("h", "w", "container"))
+    _, note = MoveStore("h", "w", "container").set_aside()
     assert "rm -rf /etc/systemd/system/overweave-consul.service /var/lib/overweave/consul\n" in note.text
 
 
@@ -349,14 +355,14 @@ def test_an_earlier_secret_is_set_aside_beside_itself_and_is_in_no_note(host, tm
     path = tmp_path / "secret"
     path.write_text("old")
     step = WriteSecret("h", "w", str(path), Secret("new"), there=True)
-    put_away, settle = undo.set_aside(step)
+    put_away, settle = step.set_aside()
     assert settle == Note("settle", f"rm -f {path}.before\n")
     for _ in range(2):
         # A second time, as after an interruption: what is there by then is not the earlier one.
         assert subprocess.run(put_away.words, check=False).returncode == 0
         path.write_text("new")
     assert (tmp_path / "secret.before").read_text() == "old"
-    assert subprocess.run(["sh", "-c", note_of(step).text], check=False).returncode == 0
+    assert subprocess.run(["sh", "-c", step.undo().text], check=False).returncode == 0
     assert (path.read_text(), (tmp_path / "secret.before").exists()) == ("old", False)
 
 
@@ -375,23 +381,42 @@ def test_a_note_that_can_not_be_written_is_an_error_before_anything_changed(host
     assert files(host) == {"var/lib/overweave": "in the way"}
 
 
-class Unknown(HostStep):
-    """A step that nobody handles."""
+def test_a_step_without_its_action_or_its_undo_can_not_be_made():
+    class Half(HostStep):
+        def __str__(self):
+            return "half a step"
+
+    with pytest.raises(TypeError, match=r"abstract.*run.*undo"):
+        Half("h", "w")
 
 
-def test_a_step_that_nobody_handles_is_an_error_and_not_left_out():
-    with pytest.raises(AssertionError, match="Unknown"):
-        note_of(Unknown("h", "w"))
+def test_a_step_from_outside_the_package_is_run_and_rolled_back(host):
+    class Mark(HostStep):
+        def __str__(self):
+            return "leave a mark"
+
+        def run(self, world):
+            (host.root / "said").write_text("done\n")
+            raise OverweaveError("and then it failed")
+
+        def undo(self):
+            return Note("file", "echo undone >> said\n")
+
+    world = World({"h": host}, None, FakeClock(), Cancel(), lambda host, text: None)
+    with pytest.raises(OverweaveError, match="and then it failed"):
+        apply(make_plan(Stage("marks", (Mark("h", "w"),), guarded=True)), world)
+    assert (host.root / "said").read_text() == "done\nundone\n"
 
 
 def test_hosts_leave_a_swarm_and_who_goes_on_forgets_them():
     join = JoinSwarm("h", "w", "10.0.0.2", "m", ("10.0.0.1:2377",), manager=False)
     call = 'sh "${0%/*}/take-back"'
-    assert note_of(join) == Note("engine", f'{call} leave "$0" wait\n')
-    assert undo.note_elsewhere(join) == ("m", Note("engine", f'{call} forget 10.0.0.2 "$0"\n'))
+    assert join.undo() == Note("engine", f'{call} leave "$0" wait\n')
+    assert join.undo_elsewhere() == ("m", Note("engine", f'{call} forget 10.0.0.2 "$0"\n'))
     begin = InitSwarm("m", "w", "10.0.0.1", 4789)
-    assert note_of(begin) == Note("engine", f'{call} leave "$0"\n')
-    assert note_of(CreateNetwork("m", "w", "lan", {"Attachable": True}), swarm_is_new=True) is None
+    assert begin.undo() == Note("engine", f'{call} leave "$0"\n')
+    assert CreateNetwork("m", "w", "lan", {"Attachable": True}).undone_by(begin)
+    assert not CreateNetwork("m", "w", "bridge", {}).undone_by(begin)
 
 
 DOCKER = """\

@@ -1,45 +1,26 @@
-"""Shows which engines see each other by gossip, and merges islands."""
+"""Waits until all engines see each other by gossip, and merges islands."""
 
 from __future__ import annotations
 
 import contextlib
 from collections.abc import Mapping
 from functools import partial
-from ipaddress import IPv4Address
 
-from overweave.core.errors import (
-    ConnectionProblem,
-    DeadlineExceeded,
-    GossipError,
-    NoWayToPorts,
-    OverweaveError,
-)
+from overweave.core.errors import DeadlineExceeded, OverweaveError
 from overweave.core.parallel import each
 from overweave.core.protocols import Reader
 from overweave.core.waiting import wait_until
-from overweave.remote.gossip import events
-from overweave.remote.gossip.exchange import PORT, exchange
-from overweave.remote.gossip.islands import View, islands, remedies, unseen
+from overweave.remote.gossip.exchange import PORT, exchange, view
+from overweave.remote.gossip.islands import islands, remedies, unseen
 from overweave.remote.gossip.messages import Member
-from overweave.remote.steps import TellLeft
+from overweave.remote.steps.gossip import GOSSIP_SECONDS
 
 from .world import World
 
-GOSSIP_SECONDS = 45.0
+__all__ = ["join_gossip", "view"]
+
 HEARTBEAT_SECONDS = 2.0
 """An engine of a small fleet begins to gossip at most so long after it has registered."""
-
-
-def view(reader: Reader, address: str) -> View | None:
-    """The engines that a host's engine sees; None if its gossip does not answer (yet). Raises `NoWayToPorts`
-    if nobody can ask it."""
-    try:
-        members = exchange(reader.stream(address, PORT))
-    except NoWayToPorts:
-        raise
-    except (ConnectionProblem, GossipError):
-        return None
-    return View(IPv4Address(address), members)
 
 
 def join_gossip(addresses: Mapping[str, str], world: World) -> list[tuple[str, ...]]:
@@ -99,24 +80,6 @@ def _await_first_words(addresses: Mapping[str, str], world: World) -> None:
         for name, address in addresses.items():
             ask, left = partial(view, world.writers[name], address), end - world.clock.monotonic()
             wait_until(ask, what="", seconds=left, clock=world.clock, longest=0.1)
-
-
-def await_forgotten(address: str, peers: Mapping[str, str], world: World) -> None:
-    """Wait until no peer lists a member at this address. Until then they refuse its name at any other one
-    ("Conflicting address"), and an engine that hears so leaves the gossip for good."""
-
-    def forgotten() -> bool:
-        views = each(peers, lambda name: view(world.writers[name], peers[name]), cancel=world.cancel).all()
-        return not any(seen and seen.of(IPv4Address(address)) for seen in views.values())
-
-    # Each drops members that are dead for 30 s, when it has probed all others, one a second.
-    seconds = 2 * GOSSIP_SECONDS + len(peers)
-    what, hint = f"the other engines forget {address}", "does another engine run at that address?"
-    wait_until(forgotten, what=what, seconds=seconds, clock=world.clock, interval=1.0, hint=hint)
-
-
-def tell_left(step: TellLeft, world: World) -> None:
-    events.tell(lambda: world.writers[step.host].stream(step.address, PORT), step.gone)
 
 
 def _tell(reader: Reader, address: str, members: tuple[Member, ...]) -> None:

@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager
 from dataclasses import replace
 from functools import partial
 from itertools import takewhile
-from typing import cast, get_args
+from typing import cast
 
 from overweave.core.errors import OverweaveError
 from overweave.core.parallel import WIDTH, each
@@ -24,14 +24,11 @@ from overweave.remote.steps import (
     Step,
     UpgradeEngine,
 )
+from overweave.remote.steps.base import MeshStep
 from overweave.remote.steps.files import FileStep
-from overweave.remote.steps.tunnel import MeshStep
 
-from .files import change_of
 from .gossip import join_gossip
 from .health_gate import pass_gate
-from .mesh import change_mesh
-from .perform import perform
 from .ran import running
 from .way_back import note, note_on_all, noting, settle
 from .window import Window
@@ -69,8 +66,8 @@ def run_stage(stage: Stage, world: World, done: Done) -> None:
 
 
 def _take_files(steps: list[Step]) -> list[FileStep]:
-    """Remove the steps on files from the start of a list. Their subclasses do more than change files."""
-    files = list(takewhile(lambda step: type(step) in get_args(FileStep), steps))
+    """Remove the steps on files from the start of a list. One with its own `run` does more than that."""
+    files = list(takewhile(lambda step: isinstance(step, FileStep) and type(step).run is FileStep.run, steps))
     del steps[: len(files)]
     return cast(list[FileStep], files)
 
@@ -98,7 +95,7 @@ def _change_files(steps: Sequence[FileStep], world: World, done: Done, *, guarde
     host = steps[0].host
     world.cancel.check()
     world.lock(host)
-    changes = [[*(noting(step, done) if guarded else ()), change_of(step)] for step in steps]
+    changes = [[*(noting(step, done) if guarded else ()), step.change()] for step in steps]
     results = world.writers[host].do_all([change for of_step in changes for change in of_step])
     with world.audit.together(host), closing(results):
         for step, of_step in zip(steps, changes, strict=True):
@@ -112,7 +109,7 @@ def _provide_beside(
 ) -> None:
     """Both have ended when this raises, so nothing arrives while changes are taken back."""
     provide, write = (
-        partial(perform, image, world),
+        partial(image.run, world),
         partial(_change_files, files, world, done, guarded=guarded),
     )
     with _reported(image, world, done):
@@ -144,10 +141,10 @@ def _do(step: Step, world: World, done: Done, *, guarded: bool) -> None:
             world.lock(host)
         if guarded:
             note_on_all(step, world, done)
-        change_mesh(step, world)
+        step.run(world)
     else:
         world.lock(step.host)
-        noted: Step = step
+        noted = step
         if isinstance(step, RestartEngine | UpgradeEngine):
             # A job may have ended since the plan was made, and an earlier restart may have stopped others.
             ran = done.ran.setdefault(step.host, {})
@@ -158,4 +155,4 @@ def _do(step: Step, world: World, done: Done, *, guarded: bool) -> None:
             )
         if guarded:
             note(noted, world, done)
-        perform(step, world)
+        step.run(world)

@@ -11,15 +11,14 @@ from overweave.remote import undo
 from overweave.remote.audit import FAILED, ROLLED_BACK
 from overweave.remote.journal import Cause, behind, causes
 from overweave.remote.recent_logs import SINCE_THE_CHANGE
-from overweave.remote.steps import InitSwarm, Step
-from overweave.remote.steps.tunnel import MeshStep
+from overweave.remote.steps.base import HostStep, MeshStep
 
 from .world import Done, World
 
 
-def note(step: Step, world: World, done: Done) -> None:
+def note(step: HostStep, world: World, done: Done) -> None:
     """Note on the hosts how to take a step back, and set aside what it replaces."""
-    if elsewhere := undo.note_elsewhere(step):
+    if elsewhere := step.undo_elsewhere():
         other, other_note = elsewhere
         world.lock(other)
         done.unsettled.add(other)
@@ -28,14 +27,13 @@ def note(step: Step, world: World, done: Done) -> None:
         world.writers[step.host].do(change)
 
 
-def noting(step: Step, done: Done) -> list[Change]:
+def noting(step: HostStep, done: Done) -> list[Change]:
     """The commands of `note` on the step's own host, which is unsettled from now on."""
     changes = []
-    swarm_is_new = any(isinstance(earlier, InitSwarm) for earlier in done.steps)
-    if way_back := undo.note_of(step, swarm_is_new=swarm_is_new):
+    if (way_back := step.undo()) and not any(map(step.undone_by, done.steps)):
         done.unsettled.add(step.host)
         changes.append(undo.write_down(way_back))
-    if aside := undo.set_aside(step):
+    if aside := step.set_aside():
         put_aside, remove_later = aside
         changes += [undo.write_down(remove_later), put_aside]
     return changes
@@ -45,7 +43,7 @@ def note_on_all(step: MeshStep, world: World, done: Done) -> None:
     """As `note`, on every host that the step changes."""
 
     def note_on(host: str) -> None:
-        for one in undo.notes_on(host, step):
+        for one in step.undo_on(host):
             done.unsettled.add(host)
             world.writers[host].do(undo.write_down(one))
 

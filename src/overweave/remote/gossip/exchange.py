@@ -5,11 +5,13 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Iterable
+from ipaddress import IPv4Address
 from typing import TypeVar
 
-from overweave.core.errors import GossipError
-from overweave.core.protocols import Stream
+from overweave.core.errors import ConnectionProblem, GossipError, NoWayToPorts
+from overweave.core.protocols import Reader, Stream
 
+from .islands import View
 from .messages import Member, decode, encode
 
 T = TypeVar("T")
@@ -51,3 +53,15 @@ def converse(stream: Stream, tell: Iterable[Member], read: Callable[[bytes], T |
             raise GossipError("the gossip answer has no end")
         data += chunk
     return answer
+
+
+def view(reader: Reader, address: str) -> View | None:
+    """The engines that a host's engine sees; None if its gossip does not answer (yet). Raises `NoWayToPorts`
+    if nobody can ask it."""
+    try:
+        members = exchange(reader.stream(address, PORT))
+    except NoWayToPorts:
+        raise
+    except (ConnectionProblem, GossipError):
+        return None
+    return View(IPv4Address(address), members)

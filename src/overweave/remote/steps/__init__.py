@@ -1,8 +1,20 @@
-"""Everything that apply can do to a host, as data. A step says where, what and why."""
+"""Everything that apply can do to a host. A step says where, what and why, and has its action and its undo.
+
+A step need not be listed here: that only shortens its import.
+"""
 
 from __future__ import annotations
 
 from .base import some
+from .consul_servers import (
+    AwaitAgent,
+    CheckVersion,
+    ForgetAgent,
+    ForgetQuorum,
+    RecoverQuorum,
+    RemovePeer,
+    RetireServer,
+)
 from .containers import (
     FinishBoot,
     RemoveContainer,
@@ -14,70 +26,39 @@ from .containers import (
     StopContainers,
 )
 from .engine import ProvideImage, RemoveImage, RestartEngine, UpgradeEngine, is_version
+from .etcd_servers import AddMember, MoveMember, RemoveMember
 from .files import RELOAD, InstallUnit, RecordBefore, RemoveFile, RemoveUnit, WriteFile, WriteSecret
+from .forwarding import MendRows, RemoveVxlan, Row
 from .gossip import JoinGossip, PassGate, ProvePairs, TellLeft
+from .mesh import ConnectTunnel, ReplaceTunnelKeys, RouteOverlay
 from .networks import (
     ConnectContainer,
     CreateNetwork,
     DisconnectEndpoint,
+    HoldAddresses,
     LeaveNetwork,
-    MendRows,
     ReconnectContainer,
     RejoinNetwork,
     RemoveNetwork,
-    RemoveVxlan,
-    Row,
 )
 from .plan import Plan, Stage, Step, make_plan
-from .store import (
-    AddMember,
-    AwaitAgent,
-    AwaitLeader,
-    CheckVersion,
-    ForgetAgent,
-    ForgetQuorum,
-    GrantAccess,
-    HoldAddresses,
-    KeyWrite,
-    MoveMember,
-    MoveStore,
-    PutKeys,
-    RecoverQuorum,
-    RemoveMember,
-    RemovePeer,
-    RemoveService,
-    RestoreKeys,
-    RestoreStore,
-    RetireServer,
-    RunService,
-    StartService,
-)
+from .store_access import GrantAccess
+from .store_keys import AwaitLeader, KeyWrite, PutKeys
+from .store_program import MoveStore, RemoveService, RunService, StartService
+from .store_restore import RestoreKeys, RestoreStore
 from .swarm import (
-    ChangeAutolock,
     ChangeRole,
     InitSwarm,
     JoinSwarm,
     LabelNode,
     LeaveSwarm,
     RemoveNode,
-    RenewAuthority,
-    RenewJoinTokens,
-    RenewUnlockKey,
     ResizeIngress,
     TakeOverSwarm,
-    UnlockSwarm,
 )
+from .swarm_secrets import ChangeAutolock, RenewAuthority, RenewJoinTokens, RenewUnlockKey, UnlockSwarm
 from .tuning import TuneLink
-from .tunnel import (
-    ClosePorts,
-    ConnectTunnel,
-    InstallPackages,
-    InstallTunnel,
-    RemovePackages,
-    RemoveTunnel,
-    ReplaceTunnelKeys,
-    RouteOverlay,
-)
+from .tunnel import ClosePorts, InstallPackages, InstallTunnel, RemovePackages, RemoveTunnel
 
 __all__ = [
     "RELOAD",

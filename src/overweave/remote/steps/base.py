@@ -1,19 +1,29 @@
-"""The base of all steps."""
+"""The base classes of steps. A step that lacks its text, its action or its undo can't be made."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import ClassVar
 
+from overweave.core.command import Change
+from overweave.remote.undo import Note
+
+from .world import World
+
 
 @dataclass(frozen=True)
-class HostStep:
+class BaseStep(ABC):
     """``restarts`` names what is down for a moment. ``destructive`` steps lose data or state."""
 
     host: str
     why: str
     destructive: ClassVar[bool] = False
+
+    @abstractmethod
+    def __str__(self) -> str:
+        """The step's line in a plan."""
 
     @property
     def restarts(self) -> tuple[str, ...]:
@@ -23,6 +33,52 @@ class HostStep:
     def asks(self) -> str:
         """A question that the user has to confirm by name, whatever else was confirmed; "" without one."""
         return ""
+
+
+@dataclass(frozen=True)
+class HostStep(BaseStep):
+    """A step that changes its ``host``."""
+
+    @abstractmethod
+    def run(self, world: World) -> None: ...
+
+    @abstractmethod
+    def undo(self) -> Note | None:
+        """How the host rolls the step back; None if there is nothing to roll back. See also `no_undo`."""
+
+    def undo_elsewhere(self) -> tuple[str, Note] | None:
+        """Another host that has to roll something back for this step, and its note."""
+        return None
+
+    def undone_by(self, earlier: BaseStep) -> bool:
+        """Whether the undo of an earlier step of the run makes this one's needless."""
+        return False
+
+    def set_aside(self) -> tuple[Change, Note] | None:
+        """The command that sets aside what the step replaces, and the note that removes it once the changes
+        are settled."""
+        return None
+
+
+@dataclass(frozen=True)
+class MeshStep(BaseStep):
+    """A step that changes its ``hosts`` together: its ``host`` is ""."""
+
+    @property
+    @abstractmethod
+    def hosts(self) -> tuple[str, ...]: ...
+
+    @abstractmethod
+    def run(self, world: World) -> None: ...
+
+    @abstractmethod
+    def undo_on(self, host: str) -> tuple[Note, ...]:
+        """How one host rolls back its part."""
+
+
+def no_undo(reason: str) -> Callable[[HostStep], None]:
+    """``undo = no_undo("why not")`` in the class of a step that is never rolled back."""
+    return lambda step: None
 
 
 SHOWN = 3

@@ -2,11 +2,27 @@
 
 from __future__ import annotations
 
+import contextlib
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
-from .base import HostStep
+from overweave.core.command import Change, change
+from overweave.core.errors import EngineError
+from overweave.core.parallel import each
+from overweave.core.protocols import unless_gone
+from overweave.remote.facts import boot_unit
+from overweave.remote.undo import Note, bring_back, call, container_aside, if_exists
+
+from .base import HostStep, no_undo
+from .engine_retry import retry
+from .world import World
+
+NAME_TAKEN = "endpoint with name"
+"""The engine's error goes on: "… already exists in network …"."""
+NO_PROGRAM = "executable file not found"
+"""A part of the engine's error if an image lacks the program that the container should run."""
 
 
 @dataclass(frozen=True)
@@ -26,6 +42,48 @@ class RunContainer(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return (self.name,) if self.replace else ()
 
+    def run(self, world: World) -> None:
+        """Create a container and start it.
+
+        If the start fails, nothing stays: not even its endpoint in the store, which would keep the name
+        taken. An endpoint that an earlier container of this name left there, as happens when its engine is
+        killed, is removed first (the engine answers 403).
+        """
+        engine = world.engine(self.host)
+
+        def create_and_start() -> None:
+            created = False
+            try:
+                engine.create_container(self.name, self.spec)
+                created = True
+                engine.start_container(self.name)
+            except EngineError as e:
+                if created or e.status == 500:
+                    engine.remove_container(self.name)
+                    with contextlib.suppress(EngineError):
+                        engine.disconnect(self.spec["HostConfig"]["NetworkMode"], self.name)
+                if NO_PROGRAM in e.message:
+                    e.hint = (
+                        f"the image lacks that program. `docker rmi {self.spec['Image']}` on the host "
+                        "removes it, and the next run brings it anew"
+                    )
+                raise
+
+        if self.replace:
+            engine.remove_container(self.name)
+        retry(create_and_start, world, also=(NAME_TAKEN,))
+
+    def undo(self) -> Note:
+        if self.replace:
+            return Note("engine", bring_back(self.name))
+        volumes = "".join(
+            if_exists("volume", name, f"docker volume rm {shlex.quote(name)}") for name in self.new_volumes
+        )
+        return Note("engine", call(f"remove container {shlex.quote(self.name)}") + volumes)
+
+    def set_aside(self) -> tuple[Change, Note] | None:
+        return container_aside(self.name) if self.replace else None
+
 
 @dataclass(frozen=True)
 class StartContainer(HostStep):
@@ -33,6 +91,12 @@ class StartContainer(HostStep):
 
     def __str__(self) -> str:
         return f"start container {self.name}"
+
+    def run(self, world: World) -> None:
+        world.engine(self.host).start_container(self.name)
+
+    def undo(self) -> Note:
+        return Note("engine", f"docker stop {shlex.quote(self.name)} > /dev/null\n")
 
 
 @dataclass(frozen=True)
@@ -48,6 +112,12 @@ class StopContainers(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return self.names
 
+    def run(self, world: World) -> None:
+        engine = world.engine(self.host)
+        each(self.names, lambda name: unless_gone(engine.stop_container, name), cancel=world.cancel).all()
+
+    undo = no_undo("the same command goes on with the move")
+
 
 @dataclass(frozen=True)
 class RewireContainer(HostStep):
@@ -61,6 +131,26 @@ class RewireContainer(HostStep):
     def __str__(self) -> str:
         return f"connect container {self.container} to the new {', '.join(self.join)}"
 
+    def run(self, world: World) -> None:
+        """An engine takes a stopped container off a network by name, even if it no longer knows that network.
+        It also connects one to a network that it will know only when the container starts (measured with a
+        worker, 20.10)."""
+        engine = world.engine(self.host)
+        container = unless_gone(engine.container, self.container)
+        if container is None:
+            return
+        if (container.get("State") or {}).get("Running"):
+            engine.stop_container(self.container)
+        connected = set((container.get("NetworkSettings") or {}).get("Networks") or {})
+        for network in self.leave:
+            if network in connected:
+                engine.disconnect(network, self.container)
+        for network, settings in self.join.items():
+            if network not in connected or network in self.leave:
+                engine.connect(network, self.container, settings)
+
+    undo = no_undo("the same command goes on with the move")
+
 
 @dataclass(frozen=True)
 class StartContainers(HostStep):
@@ -70,6 +160,17 @@ class StartContainers(HostStep):
 
     def __str__(self) -> str:
         return f"start {', '.join(self.names)}"
+
+    def run(self, world: World) -> None:
+        """Containers that were removed in the meantime are no error."""
+        engine = world.engine(self.host)
+
+        def start(name: str) -> None:
+            retry(lambda: unless_gone(engine.start_container, name), world)
+
+        each(self.names, start, cancel=world.cancel).all()
+
+    undo = no_undo("the same command goes on with the move")
 
 
 @dataclass(frozen=True)
@@ -84,6 +185,11 @@ class RemoveContainer(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return (self.name,)
 
+    def run(self, world: World) -> None:
+        world.engine(self.host).remove_container(self.name)
+
+    undo = no_undo("the next run goes on with the removal")
+
 
 @dataclass(frozen=True)
 class RemoveVolume(HostStep):
@@ -93,6 +199,11 @@ class RemoveVolume(HostStep):
     def __str__(self) -> str:
         return f"remove volume {self.name}"
 
+    def run(self, world: World) -> None:
+        unless_gone(world.engine(self.host).remove_volume, self.name)
+
+    undo = no_undo("the next run goes on with the removal")
+
 
 @dataclass(frozen=True)
 class FinishBoot(HostStep):
@@ -101,14 +212,7 @@ class FinishBoot(HostStep):
     def __str__(self) -> str:
         return "start the containers that Docker has given up, as after a boot"
 
+    def run(self, world: World) -> None:
+        world.writers[self.host].do(change("systemctl", "--no-block", "restart", boot_unit.UNIT))
 
-ContainerStep = (
-    RunContainer
-    | StartContainer
-    | StopContainers
-    | RewireContainer
-    | FinishBoot
-    | StartContainers
-    | RemoveContainer
-    | RemoveVolume
-)
+    undo = no_undo("the same command goes on with the move")

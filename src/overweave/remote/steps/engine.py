@@ -2,13 +2,54 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from ipaddress import IPv4Address
 
+from overweave.core.command import change_script
+from overweave.core.errors import CommandFailed, EngineError, OverweaveError, Refused
 from overweave.core.model import Archive
+from overweave.core.parallel import each
+from overweave.core.protocols import Writer, unless_gone
+from overweave.core.waiting import wait_until
+from overweave.remote.facts.docker_unit import UNIT
+from overweave.remote.gossip.exchange import view
+from overweave.remote.lock import do_restarting
+from overweave.remote.undo import Note
 
-from .base import HostStep
+from .base import HostStep, no_undo
+from .gossip import GOSSIP_SECONDS
+from .world import World
+
+SHOWN = 5_000_000
+"""Uploads of more bytes than this show their progress."""
+RESTART_SECONDS = 90
+"""An engine that can't bring its overlay up delays its own start by 60 s (measured)."""
+STOP = 'systemctl stop docker.socket 2>/dev/null; timeout "$2" systemctl stop "$1"'
+RESTART = """\
+systemctl daemon-reload && {
+  systemctl reset-failed "$1" 2>/dev/null
+  timeout "$2" systemctl restart "$1"
+} && exit
+status=$?
+[ "$status" != 124 ] || echo "it was not up after $2 s"
+journalctl -u "$1" -o cat -n 8 --no-pager 2>/dev/null
+exit $status
+"""
+_START = 'sh "${{0%/*}}/take-back" start {}\n'
+_REMOVE_IMAGE = """\
+# An engine goes on with an upload that was broken off when all of it had arrived.
+n=0
+until docker image inspect {0} > /dev/null 2>&1; do
+  n=$((n + 1))
+  [ "$n" -le 10 ] || exit 0
+  sleep 0.2
+done
+docker rmi {0} > /dev/null
+"""
 
 
 @dataclass(frozen=True)
@@ -34,6 +75,20 @@ class RestartEngine(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return ("engine", *self.stops)
 
+    def run(self, world: World) -> None:
+        writer = world.writers[self.host]
+        if self.former:
+            world.progress(
+                self.host, f"it stays down until the others have forgotten {self.former}: about 40 s"
+            )
+            do_restarting(writer, change_script(STOP, UNIT, str(RESTART_SECONDS)))
+            _await_forgotten(self.former, self.peers, world)
+        _restart(writer)
+
+    def undo(self) -> Note:
+        start = _START.format(shlex.join(self.stops)) if self.stops else "true\n"
+        return Note("engine" if self.same else "restart", start)
+
 
 @dataclass(frozen=True)
 class UpgradeEngine(HostStep):
@@ -53,6 +108,84 @@ class UpgradeEngine(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return ("engine", *self.stops)
 
+    def run(self, world: World) -> None:
+        writer = world.writers[self.host]
+        try:
+            do_restarting(writer, change_script(self.command))
+        finally:
+            writer.engine.hang_up()
+        version = ""
+        with contextlib.suppress(EngineError):
+            version = str(writer.engine.version()["Version"])
+        if not is_version(version, self.version):
+            # Most packages restart the engine themselves; files that were installed by hand don't.
+            _restart(writer)
+            version = str(writer.engine.version()["Version"])
+        if not is_version(version, self.version):
+            raise OverweaveError(
+                f"after `{self.command}` the engine is Docker {version}, not {self.version}",
+                host=writer.host.name,
+                hint="run the command by hand on the host to see what it does, then give one that installs "
+                f"{self.version}",
+            )
+
+    undo = no_undo("only the operator knows what undoes their own command")
+
+
+@dataclass(frozen=True)
+class ProvideImage(HostStep):
+    """Upload an image from an archive, or pull it if ``archive`` is None."""
+
+    image: str
+    archive: Archive | None = None
+
+    def __str__(self) -> str:
+        return f"upload image {self.image}" if self.archive else f"pull image {self.image}"
+
+    def run(self, world: World) -> None:
+        engine = world.engine(self.host)
+        if self.archive is not None:
+            shown = 0
+
+            def show_progress(sent: int, size: int) -> None:
+                nonlocal shown
+                percent = 100 * sent // max(size, 1)
+                if size > SHOWN and percent // 25 > shown:
+                    shown = percent // 25
+                    world.progress(
+                        self.host, f"upload image {self.image}: {percent} % of {size / 1e6:.0f} MB"
+                    )
+
+            engine.load_image(self.image, self.archive, show_progress)
+            return
+        try:
+            engine.pull_image(self.image)
+        except EngineError as e:
+            reason = e.message.removeprefix(f"pulling image {self.image}: ")
+            raise Refused(
+                f"image {self.image} is neither on the host nor in an archive of the inventory, and the pull "
+                f"failed: {reason}",
+                host=self.host,
+                hint=f"run `docker save -o FILE {self.image}` on a machine that has the image, and add "
+                "FILE to `images: archives:` in the inventory",
+            ) from e
+
+    def undo(self) -> Note:
+        return Note("engine", _REMOVE_IMAGE.format(shlex.quote(self.image)))
+
+
+@dataclass(frozen=True)
+class RemoveImage(HostStep):
+    name: str
+
+    def __str__(self) -> str:
+        return f"remove image {self.name}"
+
+    def run(self, world: World) -> None:
+        unless_gone(world.engine(self.host).remove_image, self.name)
+
+    undo = no_undo("the next run goes on with the removal")
+
 
 def _list_containers(stops: tuple[str, ...], deletes: tuple[str, ...]) -> str:
     restarted = [name for name in stops if name not in deletes]
@@ -66,23 +199,29 @@ def is_version(version: str, wanted: str) -> bool:
     return re.match(rf"{re.escape(wanted)}(?!\d)", version) is not None
 
 
-@dataclass(frozen=True)
-class ProvideImage(HostStep):
-    """Upload an image from an archive, or pull it if ``archive`` is None."""
-
-    image: str
-    archive: Archive | None = None
-
-    def __str__(self) -> str:
-        return f"upload image {self.image}" if self.archive else f"pull image {self.image}"
-
-
-@dataclass(frozen=True)
-class RemoveImage(HostStep):
-    name: str
-
-    def __str__(self) -> str:
-        return f"remove image {self.name}"
+def _restart(writer: Writer) -> None:
+    # reset-failed: the unit allows 3 starts in 60 s and would refuse the fourth (measured).
+    try:
+        do_restarting(writer, change_script(RESTART, UNIT, str(RESTART_SECONDS)))
+    except CommandFailed as e:
+        raise OverweaveError(
+            "the engine does not start:\n" + "\n".join(f"    {line}" for line in e.output.splitlines()[-8:]),
+            host=writer.host.name,
+            hint="see `journalctl -u docker` on the host; `fab destroy-overlay` restores its unit",
+        ) from e
+    finally:
+        writer.engine.hang_up()
 
 
-EngineStep = RestartEngine | UpgradeEngine | ProvideImage | RemoveImage
+def _await_forgotten(address: str, peers: Mapping[str, str], world: World) -> None:
+    """Wait until no peer lists a member at this address. Until then they refuse its name at any other one
+    ("Conflicting address"), and an engine that hears so leaves the gossip for good."""
+
+    def forgotten() -> bool:
+        views = each(peers, lambda name: view(world.writers[name], peers[name]), cancel=world.cancel).all()
+        return not any(seen and seen.of(IPv4Address(address)) for seen in views.values())
+
+    # Each drops members that are dead for 30 s, when it has probed all others, one a second.
+    seconds = 2 * GOSSIP_SECONDS + len(peers)
+    what, hint = f"the other engines forget {address}", "does another engine run at that address?"
+    wait_until(forgotten, what=what, seconds=seconds, clock=world.clock, interval=1.0, hint=hint)

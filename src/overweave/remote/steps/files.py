@@ -2,20 +2,129 @@
 
 from __future__ import annotations
 
+import shlex
+from abc import abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from posixpath import basename
 
-from overweave.core.command import Secret
+from overweave.core.command import Change, Secret, change_script
+from overweave.remote.facts.before import PATH as RECORD_PATH
 from overweave.remote.facts.before import Before
+from overweave.remote.facts.credentials import MODE
 from overweave.remote.facts.store.service import UNIT
 from overweave.remote.stores.consul import CONTAINER as STORE
+from overweave.remote.undo import ASIDE, Note, write_back
 
-from .base import HostStep
+from .base import HostStep, no_undo
+from .world import World
+
+RELOAD = f"""\
+if systemctl --quiet is-active {UNIT}; then
+  systemctl kill --kill-who=main --signal HUP {UNIT}
+else
+  timeout 20 docker -H unix:///var/run/docker.sock kill --signal HUP {STORE} > /dev/null 2>&1
+fi || true
+"""
+"""Shell code that makes the store on a host reload its certificate, if it runs."""
+WRITE = """\
+set -e
+umask 022
+[ -d "${1%/*}/" ] || mkdir -p -m "$3" "${1%/*}"
+rm -f "$1.new"
+(umask 077 && cat > "$1.new")
+chmod "$2" "$1.new"
+sync "$1.new" 2>/dev/null || true
+mv "$1.new" "$1"
+"""
+REPLACE = """\
+rm -f "$4"
+systemctl daemon-reload
+"""
+"""For a drop-in with a new name: its engine may go on, and has it when somebody restarts it."""
+REMOVE = """\
+rm -f "$1" "$1.new" || exit
+if [ "$2" ]; then rmdir "$(dirname "$1")" 2>/dev/null; fi
+true
+"""
+ENABLE_UNIT = """\
+set -e
+umask 022
+unit=$1
+shift
+while [ $# -gt 0 ]; do
+  [ -d "${1%/*}" ] || mkdir -p "${1%/*}"
+  printf %s "$2" > "$1.new"
+  chmod 644 "$1.new"
+  sync "$1.new" 2>/dev/null || true
+  mv "$1.new" "$1"
+  shift 2
+done
+systemctl --quiet --no-reload enable "$unit"
+systemctl daemon-reload
+"""
+"""Arguments: the unit, then the path and the text of each of its files."""
+START_UNIT = """\
+case $unit in
+*.timer)
+  # systemd takes a timer whose calendar it can't read, and leaves that out.
+  when=$(sed -n 's/^OnCalendar=//p' "/etc/systemd/system/$unit")
+  systemd-analyze calendar "$when" > /dev/null 2>&1 || {
+    echo "systemd reads no time out of '$when': \\`systemd-analyze calendar\\` on the host tries others"
+    exit 1
+  }
+  systemctl restart "$unit"
+  ;;
+overweave-shim-*)
+  systemctl restart "$unit" || {
+    journalctl -u "$unit" -o cat -n 4 --no-pager 2>/dev/null
+    exit 1
+  }
+  ;;
+esac
+"""
+REMOVE_UNIT = """\
+unit=$1 folder=$2
+shift 2
+systemctl --quiet --no-reload disable --now "$unit" 2>/dev/null
+for file in "$@"; do
+  # What a timer has started goes on without it.
+  case $file in /etc/systemd/system/*) timeout 20 systemctl --quiet stop "${file##*/}" 2>/dev/null ;; esac
+done
+rm -f "$@" "/var/lib/systemd/timers/stamp-$unit" || exit
+systemctl daemon-reload
+for file in "$@"; do
+  case $file in /etc/systemd/system/*) systemctl --quiet reset-failed "${file##*/}" 2>/dev/null ;; esac
+done
+[ ! "$folder" ] || rmdir "$folder" 2>/dev/null
+true
+"""
+_COPY_ASIDE = '[ ! -e "$1" ] || [ -e "$2" ] || cp -p "$1" "$2"'
+_NO_UNIT = """\
+systemctl --quiet disable {unit} 2> /dev/null
+# One that is stopped at its work has failed, and stays so without its file.
+timeout 20 systemctl --quiet stop {units} 2> /dev/null
+rm -f {files} /var/lib/systemd/timers/stamp-{unit}
+rmdir {folder} 2> /dev/null
+systemctl daemon-reload
+systemctl --quiet reset-failed {units} 2> /dev/null
+true
+"""
 
 
 @dataclass(frozen=True)
-class RecordBefore(HostStep):
+class FileStep(HostStep):
+    """A step of one command. Those that follow each other share a round trip, unless they override `run`."""
+
+    @abstractmethod
+    def change(self) -> Change: ...
+
+    def run(self, world: World) -> None:
+        world.writers[self.host].do(self.change())
+
+
+@dataclass(frozen=True)
+class RecordBefore(FileStep):
     """Record on the host what was there before the first deployment."""
 
     before: Before
@@ -23,9 +132,15 @@ class RecordBefore(HostStep):
     def __str__(self) -> str:
         return "record its present state, so that `destroy-overlay` can restore it"
 
+    def change(self) -> Change:
+        return _write(RECORD_PATH, self.before.text(), mode="600", folder_mode="700")
+
+    def undo(self) -> Note:
+        return Note("file", f"rm -f {RECORD_PATH}\n")
+
 
 @dataclass(frozen=True)
-class WriteFile(HostStep):
+class WriteFile(FileStep):
     """``new_folder``: the folder is created for this file alone. ``replaces``: the path of a unit's former
     drop-in, which goes; ``previous`` is then its text."""
 
@@ -40,19 +155,22 @@ class WriteFile(HostStep):
             return f"write {self.path} in place of {basename(self.replaces)}"
         return f"{'change' if self.previous else 'write'} {self.path}"
 
+    def change(self) -> Change:
+        if self.replaces:
+            return _write(self.path, self.content, self.replaces, then=REPLACE)
+        return _write(self.path, self.content)
 
-RELOAD = f"""\
-if systemctl --quiet is-active {UNIT}; then
-  systemctl kill --kill-who=main --signal HUP {UNIT}
-else
-  timeout 20 docker -H unix:///var/run/docker.sock kill --signal HUP {STORE} > /dev/null 2>&1
-fi || true
-"""
-"""Shell code that makes the store on a host reload its certificate, if it runs."""
+    def undo(self) -> Note:
+        if not (self.previous or self.replaces):
+            return _remove_new(self.path, with_folder=self.new_folder)
+        former = self.replaces or self.path
+        path, new = shlex.quote(former), shlex.quote(f"{former}.new")
+        remove = f" && rm -f {shlex.join((self.path, f'{self.path}.new'))}" if self.replaces else ""
+        return Note("file", f"printf %s {shlex.quote(self.previous)} > {new} && mv {new} {path}{remove}\n")
 
 
 @dataclass(frozen=True)
-class WriteSecret(HostStep):
+class WriteSecret(FileStep):
     """Write a file that only root can read. ``there``: it already exists. ``reload``: the store reads it
     again, if it runs."""
 
@@ -65,9 +183,26 @@ class WriteSecret(HostStep):
     def __str__(self) -> str:
         return f"{'change' if self.there else 'write'} {self.path}, readable only by root"
 
+    def change(self) -> Change:
+        return _write(self.path, self.content, mode=MODE, then=RELOAD if self.reload else "")
+
+    def undo(self) -> Note:
+        if not self.there:
+            return _remove_new(self.path, with_folder=self.new_folder)
+        path, aside = shlex.quote(self.path), shlex.quote(self.path + ASIDE)
+        again = f" || exit\n{RELOAD}" if self.reload else "\n"
+        return Note("file", f"[ ! -e {aside} ] || mv {aside} {path}{again}")
+
+    def set_aside(self) -> tuple[Change, Note] | None:
+        if not self.there:
+            return None
+        # The secret is copied on the host: it must not get into a note, nor into this process.
+        aside = self.path + ASIDE
+        return change_script(_COPY_ASIDE, self.path, aside), Note("settle", f"rm -f {shlex.quote(aside)}\n")
+
 
 @dataclass(frozen=True)
-class RemoveFile(HostStep):
+class RemoveFile(FileStep):
     """``with_folder``: remove its folder too, if that is then empty."""
 
     path: str
@@ -76,9 +211,14 @@ class RemoveFile(HostStep):
     def __str__(self) -> str:
         return f"remove {self.path}"
 
+    def change(self) -> Change:
+        return change_script(REMOVE, self.path, "yes" if self.with_folder else "")
+
+    undo = no_undo("the next run goes on with the removal")
+
 
 @dataclass(frozen=True)
-class InstallUnit(HostStep):
+class InstallUnit(FileStep):
     """Write the ``files`` of a systemd unit (text by path), and enable it. ``previous`` are the files that
     exist now. ``folder`` holds nothing else."""
 
@@ -90,9 +230,21 @@ class InstallUnit(HostStep):
     def __str__(self) -> str:
         return f"{'change' if self.previous else 'install'} {self.unit}"
 
+    def change(self) -> Change:
+        words = (word for file in self.files.items() for word in file)
+        return change_script(ENABLE_UNIT + START_UNIT, self.unit, *words)
+
+    def undo(self) -> Note:
+        if self.previous:
+            return Note("file", write_back(self.previous) + "true\n")
+        files = shlex.join([name for path in self.files for name in (path, f"{path}.new")])
+        others = [basename(path) for path in self.files if path.startswith("/etc/systemd/system/")]
+        units = shlex.join(dict.fromkeys([self.unit, *others]))
+        return Note("file", _NO_UNIT.format(unit=self.unit, units=units, files=files, folder=self.folder))
+
 
 @dataclass(frozen=True)
-class RemoveUnit(HostStep):
+class RemoveUnit(FileStep):
     """Stop and disable a systemd unit, and remove its ``files``, and ``folder`` if that is then empty."""
 
     unit: str
@@ -102,5 +254,29 @@ class RemoveUnit(HostStep):
     def __str__(self) -> str:
         return f"remove {self.unit}"
 
+    def change(self) -> Change:
+        return change_script(REMOVE_UNIT, self.unit, self.folder, *self.files)
 
-FileStep = RecordBefore | WriteFile | WriteSecret | RemoveFile | InstallUnit | RemoveUnit
+    undo = no_undo("the next run goes on with the removal")
+
+
+def _write(
+    path: str,
+    content: str | Secret,
+    *more: str,
+    mode: str = "644",
+    folder_mode: str = "755",
+    then: str = "",
+) -> Change:
+    """Write a file atomically: a host that loses power halfway has the old file or the new one.
+
+    ``then`` runs in the same command, so this process can't end between the two. Its arguments from ``$4`` on
+    are ``more``.
+    """
+    stdin = content if isinstance(content, Secret) else content.encode()
+    return change_script(f"{WRITE}{then}\n", path, mode, folder_mode, *more, stdin=stdin)
+
+
+def _remove_new(path: str, *, with_folder: bool) -> Note:
+    folder = f"rmdir $(dirname {shlex.quote(path)}) 2> /dev/null\n" if with_folder else ""
+    return Note("file", f"rm -f {shlex.join((path, f'{path}.new'))}\n{folder}true\n")

@@ -5,13 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from overweave.remote.gossip import events
 from overweave.remote.gossip.events import Left
+from overweave.remote.gossip.exchange import PORT
 
-from .base import HostStep, some
+from .base import BaseStep, HostStep, no_undo, some
+from .world import World
+
+GOSSIP_SECONDS = 45.0
 
 
 @dataclass(frozen=True)
-class JoinGossip(HostStep):
+class JoinGossip(BaseStep):
     """Make every engine see all others. ``addresses`` are the gossip addresses by host."""
 
     addresses: Mapping[str, str] = field(repr=False)
@@ -21,7 +26,7 @@ class JoinGossip(HostStep):
 
 
 @dataclass(frozen=True)
-class PassGate(HostStep):
+class PassGate(BaseStep):
     """The health gate: hosts whose engines restarted must work again, or their changes are taken back.
 
     - ``nodes``: the name under which each host's engine must be registered in the store
@@ -65,16 +70,17 @@ class TellLeft(HostStep):
         who = some(left.address for left in self.gone)
         return f"tell the engine that {who} at {self.gone[0].vtep} {'are' if self.gone[1:] else 'is'} gone"
 
+    def run(self, world: World) -> None:
+        events.tell(lambda: world.writers[self.host].stream(self.address, PORT), self.gone)
+
+    undo = no_undo("the next run goes on with the removal")
+
 
 @dataclass(frozen=True)
-class ProvePairs(HostStep):
+class ProvePairs(BaseStep):
     """Test all pairs of some hosts. Unlike a health gate, it makes no change permanent."""
 
     hosts: tuple[str, ...]
 
     def __str__(self) -> str:
         return f"test the pairs of {some(self.hosts)}"
-
-
-FleetStep = JoinGossip | PassGate | ProvePairs
-"""Steps of the whole fleet: their ``host`` is ""."""

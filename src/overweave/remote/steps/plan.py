@@ -1,24 +1,16 @@
-"""The union of all steps, and plans made of them."""
+"""Plans: steps in stages."""
 
 from __future__ import annotations
 
 import hashlib
 from dataclasses import dataclass
 
-from .containers import ContainerStep
-from .engine import EngineStep
-from .files import FileStep
-from .gossip import FleetStep, TellLeft
-from .networks import NetworkStep
-from .store import StoreStep
-from .swarm import SwarmStep
-from .tunnel import MeshStep, TunnelStep
+from .base import HostStep, MeshStep
+from .gossip import JoinGossip, PassGate, ProvePairs
 
-StepOnHost = (
-    FileStep | EngineStep | ContainerStep | StoreStep | NetworkStep | SwarmStep | TunnelStep | TellLeft
-)
-Step = StepOnHost | FleetStep | MeshStep
-"""Closed: add a new step to the union of its module, and mypy names every place that must know it."""
+Step = HostStep | MeshStep | JoinGossip | PassGate | ProvePairs
+"""The last three check the whole fleet, so their ``host`` is "". Apply runs them itself: their results decide
+which changes stay."""
 
 
 @dataclass(frozen=True)

@@ -1,17 +1,30 @@
-"""Steps on a swarm: its nodes, its keys, its lock."""
+"""Steps on a swarm: who is in it, and who manages it."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import ClassVar
 
-from overweave.core.command import Secret
+from overweave.core.errors import DeadlineExceeded, EngineError
 from overweave.core.ip import with_port
-from overweave.core.model import MANAGER_PORT
+from overweave.core.model import MANAGER_PORT, MTU_OPTION
 from overweave.core.printable import one_line
+from overweave.core.protocols import unless_gone
+from overweave.core.waiting import wait_until
+from overweave.remote.facts.swarm import nodes as swarm
+from overweave.remote.facts.swarm.records import INGRESS
+from overweave.remote.undo import Note, call
 
-from .base import HostStep, some
+from .base import HostStep, no_undo, some
+from .engine_retry import retry
+from .world import World
+
+SECONDS = 30.0
+"""An engine answers that a join has timed out after 20 s, and goes on joining in the background."""
+LEAVE_SECONDS = 60.0
+"""Enough for four tries: a busy engine gives each of them up after 15 s."""
 
 
 @dataclass(frozen=True)
@@ -26,6 +39,12 @@ class InitSwarm(HostStep):
         pool = f", networks from {self.pool}" if self.pool else ""
         return f"create a swarm at {self.address} (VXLAN on UDP {self.port}{pool})"
 
+    def run(self, world: World) -> None:
+        world.engine(self.host).init_swarm(self.address, port=self.port, pool=self.pool)
+
+    def undo(self) -> Note:
+        return Note("engine", call("leave"))
+
 
 @dataclass(frozen=True)
 class ResizeIngress(HostStep):
@@ -36,6 +55,27 @@ class ResizeIngress(HostStep):
 
     def __str__(self) -> str:
         return f"create the swarm's network for published ports anew, with MTU {self.mtu}"
+
+    def run(self, world: World) -> None:
+        engine = world.engine(self.host)
+
+        def is_there() -> bool:
+            return any(network["Name"] == INGRESS for network in engine.networks())
+
+        # Both happen in the background.
+        wait_until(is_there, what="ingress network", seconds=SECONDS, clock=world.clock)
+        retry(lambda: unless_gone(engine.remove_network, INGRESS), world)
+        wait_until(lambda: not is_there(), what="end of ingress network", seconds=SECONDS, clock=world.clock)
+        spec = {
+            "Name": INGRESS,
+            "Driver": "overlay",
+            "Ingress": True,
+            "IPAM": {"Driver": "default", "Config": []},
+            "Options": {MTU_OPTION: str(self.mtu)},
+        }
+        retry(lambda: engine.create_network(spec), world, also=("already present", "already exists"))
+
+    undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
 
 
 @dataclass(frozen=True)
@@ -56,6 +96,43 @@ class JoinSwarm(HostStep):
         apart = f" (VXLAN at {self.data_path})" if self.data_path not in ("", self.address) else ""
         return f"join the swarm at {at}{apart} as a {'manager' if self.manager else 'worker'}"
 
+    def run(self, world: World) -> None:
+        engine = world.engine(self.host)
+        token = world.engine(self.via).join_token(manager=self.manager)
+        late: list[EngineError] = []
+        try:
+            engine.join_swarm(
+                self.address,
+                self.remotes,
+                token,
+                port=self.port,
+                data_path=self.data_path,
+                availability=self.availability,
+            )
+        except EngineError as e:
+            if e.status != 503 or "background" not in e.message:
+                raise
+            late.append(e)
+        try:
+            wait_until(
+                lambda: swarm.member(engine).active,
+                what="the engine has not joined the swarm",
+                seconds=SECONDS,
+                clock=world.clock,
+                hint=f"see `journalctl -u docker` on the host: can it reach TCP {self.port} of a manager?",
+            )
+        except DeadlineExceeded as e:
+            raise late[0] if late else e from None
+
+    def undo(self) -> Note:
+        return Note("engine", call("leave", "wait"))
+
+    def undo_elsewhere(self) -> tuple[str, Note]:
+        """The host on which a swarm was created leaves last. Engines that leave at the same time may not hear
+        each other, and then keep listening on the gossip port ("timeout waiting for leave broadcast", 26.1).
+        """
+        return self.via, Note("engine", call(f"forget {shlex.quote(self.address)}"))
+
 
 @dataclass(frozen=True)
 class ChangeRole(HostStep):
@@ -68,6 +145,46 @@ class ChangeRole(HostStep):
     def __str__(self) -> str:
         return f"make {self.name} a {'manager' if self.manager else 'worker'} of the swarm"
 
+    def run(self, world: World) -> None:
+        """The node is read again if somebody else has changed it in the meantime. A manager that was just
+        promoted does not answer for a moment ("Manager is being prepared", measured)."""
+        engine = world.engine(self.host)
+        role = "manager" if self.manager else "worker"
+        late: list[EngineError] = []
+
+        def changed() -> bool:
+            try:
+                node = swarm.gather_nodes(engine).nodes.get(self.node)
+            except EngineError as e:
+                if e.status != 503:
+                    raise
+                late[:] = [e]
+                return False
+            late.clear()
+            if node is None:
+                return True
+            if node.role == role:
+                return bool(node.manager) == self.manager
+            try:
+                engine.change_node(node.id, node.version, {**node.spec, "Role": role})
+            except EngineError as e:
+                if "out of sequence" not in e.message:
+                    raise
+            return False
+
+        try:
+            wait_until(
+                changed,
+                what=f"{self.name} is not a {role} yet",
+                seconds=SECONDS,
+                clock=world.clock,
+                hint="see `docker node ls` on a manager",
+            )
+        except DeadlineExceeded as e:
+            raise late[0] if late else e from None
+
+    undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
+
 
 @dataclass(frozen=True)
 class LabelNode(HostStep):
@@ -79,6 +196,19 @@ class LabelNode(HostStep):
     def __str__(self) -> str:
         return f"label its node: {some(one_line(key, 60) for key in self.labels)}"
 
+    def run(self, world: World) -> None:
+        manager, id_ = world.engine(self.via), swarm.member(world.engine(self.host)).node
+
+        def label() -> None:
+            node = swarm.gather_nodes(manager).nodes.get(id_)
+            if node is None:
+                raise EngineError(f"{self.via} does not list its node", hint="run the same command again")
+            manager.change_node(id_, node.version, {**node.spec, "Labels": dict(self.labels)})
+
+        retry(label, world, also=("out of sequence", "does not list"))
+
+    undo = no_undo("the same command goes on with the move")
+
 
 @dataclass(frozen=True)
 class LeaveSwarm(HostStep):
@@ -86,6 +216,30 @@ class LeaveSwarm(HostStep):
 
     def __str__(self) -> str:
         return "leave the swarm"
+
+    def run(self, world: World) -> None:
+        """A busy engine answers "context deadline exceeded", goes on stopping its part of the swarm in the
+        background, and is out after another call (moby#35337). If it is out already, the call does
+        nothing."""
+        engine = world.engine(self.host)
+        late: list[EngineError] = []
+
+        def left() -> bool:
+            try:
+                engine.leave_swarm()
+            except EngineError as e:
+                if "deadline exceeded" not in e.message:
+                    raise
+                late[:] = [e]
+                return False
+            return True
+
+        try:
+            wait_until(left, what="", seconds=LEAVE_SECONDS, clock=world.clock, interval=1.0)
+        except DeadlineExceeded:
+            raise late[0] from None
+
+    undo = no_undo("the next run goes on with the removal")
 
 
 @dataclass(frozen=True)
@@ -98,6 +252,11 @@ class RemoveNode(HostStep):
 
     def __str__(self) -> str:
         return f"remove the node {self.name} ({self.node[:12]}) from the swarm"
+
+    def run(self, world: World) -> None:
+        world.engine(self.host).remove_node(self.node)
+
+    undo = no_undo("the next run goes on with the removal")
 
 
 @dataclass(frozen=True)
@@ -112,69 +271,31 @@ class TakeOverSwarm(HostStep):
     def __str__(self) -> str:
         return "make its engine the only manager of the swarm (--force-new-cluster)"
 
+    def run(self, world: World) -> None:
+        engine = world.engine(self.host)
+        if not swarm.member(engine).there:
+            raise EngineError(
+                "the engine is no longer in a swarm: it would start a new one",
+                host=self.host,
+                hint="name a manager that is still in the swarm: --from HOST",
+            )
+        engine.take_over_swarm(self.address, port=self.port, data_path=self.data_path)
 
-@dataclass(frozen=True)
-class RenewAuthority(HostStep):
-    """``host`` is a manager's, in a swarm of so many ``nodes``."""
+        def leads() -> bool:
+            try:
+                return any(node.leader and node.ready for node in swarm.gather_nodes(engine).nodes.values())
+            except EngineError as e:
+                if e.status not in (500, 503):
+                    raise
+                return False
 
-    nodes: int
+        wait_until(
+            leads,
+            what="the engine has not become the leader of its swarm",
+            seconds=SECONDS,
+            clock=world.clock,
+            host=self.host,
+            hint="see `journalctl -u docker` on the host, then run the same command again to go on",
+        )
 
-    def __str__(self) -> str:
-        return f"renew the swarm's certificate authority, and the certificates of its {self.nodes} nodes"
-
-
-@dataclass(frozen=True)
-class RenewJoinTokens(HostStep):
-    """``host`` is a manager's."""
-
-    def __str__(self) -> str:
-        return "renew the swarm's join tokens"
-
-
-@dataclass(frozen=True)
-class ChangeAutolock(HostStep):
-    """``host`` is a manager's. ``on``: all managers wait for the unlock key when they start."""
-
-    on: bool
-
-    def __str__(self) -> str:
-        if self.on:
-            return "lock the swarm's managers: when they start, they wait for the unlock key"
-        return "let the swarm's managers start without an unlock key"
-
-
-@dataclass(frozen=True)
-class RenewUnlockKey(HostStep):
-    """``host`` is a manager's."""
-
-    def __str__(self) -> str:
-        return "renew the swarm's unlock key"
-
-
-@dataclass(frozen=True)
-class UnlockSwarm(HostStep):
-    """Unlock a manager with a saved ``key``, or with the key of the manager on the host ``via``, which is
-    asked for it only when this step runs."""
-
-    via: str = ""
-    key: Secret | None = field(default=None, repr=False)
-
-    def __str__(self) -> str:
-        return f"unlock its manager with {f'the key from {self.via}' if self.via else 'the saved key'}"
-
-
-SwarmStep = (
-    InitSwarm
-    | ResizeIngress
-    | JoinSwarm
-    | ChangeRole
-    | LabelNode
-    | LeaveSwarm
-    | RemoveNode
-    | TakeOverSwarm
-    | RenewAuthority
-    | RenewJoinTokens
-    | ChangeAutolock
-    | RenewUnlockKey
-    | UnlockSwarm
-)
+    undo = no_undo("a host that went back alone would split the quorum")

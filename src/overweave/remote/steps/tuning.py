@@ -4,7 +4,17 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from overweave.core.command import change_script
+
 from .files import InstallUnit
+from .world import World
+
+START = """\
+since=$(date +%s)
+systemctl start "$1" 2> /dev/null && exit
+journalctl -t "$1" --since "@$since" -o cat -n 4 --no-pager | uniq
+exit 1
+"""
 
 
 @dataclass(frozen=True)
@@ -16,3 +26,7 @@ class TuneLink(InstallUnit):
 
     def __str__(self) -> str:
         return f"run `{self.command}`, now and at each boot ({self.unit})"
+
+    def run(self, world: World) -> None:
+        super().run(world)
+        world.writers[self.host].do(change_script(START, self.unit))

@@ -1,14 +1,46 @@
-"""Steps on the encrypted tunnel between the hosts, and on the packages that it needs."""
+"""Steps on a host's end of the encrypted tunnel, and on the packages that it needs."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from overweave.remote.facts.tunnel import CONFIG
-from overweave.remote.facts.tunnel_files import Entry, Routes, parse_settings
+from overweave.core.command import change_script
+from overweave.core.render import script
+from overweave.remote import packages
+from overweave.remote.facts.tunnel import CLOSED, CONFIG, FOLDER, GUARD, GUARD_UNIT, UNIT
+from overweave.remote.facts.tunnel_files import parse_settings
+from overweave.remote.undo import Note, write_back
 
-from .base import HostStep, some
+from .base import HostStep, no_undo, some
+from .files import ENABLE_UNIT
+from .world import World
+
+ENABLE_GUARD = f"systemctl --quiet enable {GUARD_UNIT}\n"
+TRY_GUARD = f"""\
+# While docker.socket keeps starting a guard that fails, the unit's job would wait behind it for ever.
+systemctl --quiet is-active docker || [ ! -e /etc/systemd/system/docker.service.requires/{GUARD_UNIT} ] ||
+  sh {GUARD} up
+"""
+START = """\
+systemctl reset-failed "$unit" 2> /dev/null || true
+since=$(date +%s)
+said=$(systemctl reload-or-restart "$unit" 2>&1) || {
+  # An error shows the last lines only, and those of systemd would push out the script's own.
+  journalctl --sync 2> /dev/null || true
+  journalctl -q -t "${unit%.service}" --since "@$since" -o cat --no-pager 2> /dev/null | grep . ||
+    echo "$said"
+  exit 1
+}
+"""
+CLOSE = """\
+file=$1 guard=$2
+shift 2
+[ $# -gt 0 ] || { rm -f "$file"; exec sh "$guard" down; }
+echo "$@" > "$file.new" && mv "$file.new" "$file" && exec sh "$guard" up
+"""
+RELOAD_TUNNEL = f"! systemctl --quiet is-active {UNIT} || systemctl reload {UNIT}\n"
 
 
 @dataclass(frozen=True)
@@ -21,6 +53,15 @@ class InstallPackages(HostStep):
     def __str__(self) -> str:
         return f"install {' and '.join(self.packages)}"
 
+    def run(self, world: World) -> None:
+        packages.change(
+            world.writers[self.host], "install", self.manager, self.packages, world.clock, world.progress
+        )
+
+    def undo(self) -> Note:
+        removal = change_script(*packages.command("undo", self.manager, self.packages))
+        return Note("last", f"{removal.shell()}\n")
+
 
 @dataclass(frozen=True)
 class RemovePackages(HostStep):
@@ -31,6 +72,11 @@ class RemovePackages(HostStep):
 
     def __str__(self) -> str:
         return f"remove {' and '.join(self.packages)}"
+
+    def run(self, world: World) -> None:
+        packages.change(world.writers[self.host], "remove", self.manager, (), world.clock, world.progress)
+
+    undo = no_undo("the next run goes on with the removal")
 
 
 @dataclass(frozen=True)
@@ -48,6 +94,21 @@ class InstallTunnel(HostStep):
             return f"start the encrypted tunnel{at} again"
         return f"{'change' if self.previous else 'install'} the encrypted tunnel{at}"
 
+    def run(self, world: World) -> None:
+        words = (word for file in self.files.items() for word in file)
+        world.writers[self.host].do(
+            change_script(ENABLE_UNIT + TRY_GUARD + START + ENABLE_GUARD, UNIT, *words)
+        )
+
+    def undo(self) -> Note:
+        if not self.previous:
+            remove = f"sh -s {shlex.join((UNIT, FOLDER))} <<'END'\n{script('tunnel-remove.sh')}END\n"
+            return Note("last", remove)
+        # An engine that restarts needs the tunnel as it was. Its scripts stay: those of an earlier
+        # version would not know the guard that these have written.
+        settings = {path: text for path, text in self.previous.items() if path == CONFIG}
+        return Note("service", write_back(settings) + RELOAD_TUNNEL)
+
 
 @dataclass(frozen=True)
 class RemoveTunnel(HostStep):
@@ -56,27 +117,10 @@ class RemoveTunnel(HostStep):
     def __str__(self) -> str:
         return "remove the encrypted tunnel"
 
+    def run(self, world: World) -> None:
+        world.writers[self.host].do(change_script(script("tunnel-remove.sh"), UNIT, FOLDER))
 
-@dataclass(frozen=True)
-class ConnectTunnel(HostStep):
-    """Tell every host the public keys and the addresses of the others, and wait until all have answered.
-
-    ``entries`` has the other hosts that each one knows, without the keys that are still to be made.
-    ``previous`` is the text that says so on each host now. ``relayed``: how the hosts are connected that
-    don't reach each other, in words.
-    """
-
-    entries: Mapping[str, tuple[Entry, ...]] = field(repr=False)
-    previous: Mapping[str, str] = field(repr=False)
-    relayed: tuple[str, ...] = ()
-
-    @property
-    def hosts(self) -> tuple[str, ...]:
-        return tuple(self.entries)
-
-    def __str__(self) -> str:
-        relayed = f"; {some(self.relayed)}" if self.relayed else ""
-        return f"connect the tunnels of {len(self.entries)} hosts{relayed}"
+    undo = no_undo("the next run goes on with the removal")
 
 
 @dataclass(frozen=True)
@@ -91,51 +135,10 @@ class ClosePorts(HostStep):
             return "accept the overlay's ports outside of the tunnel again"
         return f"accept {some(tuple(port.replace('/', ' ') for port in self.ports))} only from the tunnel"
 
+    def run(self, world: World) -> None:
+        world.writers[self.host].do(change_script(CLOSE, CLOSED, GUARD, *self.ports))
 
-@dataclass(frozen=True)
-class RouteOverlay(HostStep):
-    """Send the packets of some hosts' overlay through the tunnel, or past it. Both ends of a pair change at
-    once, because a kernel may drop what arrives another way than its answer would leave.
-
-    ``moving`` are the hosts whose turn it is. ``inside`` has the addresses of those that are in the tunnel
-    afterwards, with all their pairs. ``previous`` is what each host that takes part had before the plan.
-    """
-
-    moving: tuple[str, ...]
-    ports: tuple[str, ...]
-    inside: Mapping[str, str] = field(repr=False)
-    previous: Mapping[str, Routes] = field(repr=False)
-
-    @property
-    def hosts(self) -> tuple[str, ...]:
-        return tuple(self.previous)
-
-    def routes_of(self, host: str) -> Routes:
-        if host in self.inside:
-            return Routes(self.ports)
-        return Routes(self.ports, tuple(self.inside.values())) if self.inside else Routes()
-
-    def __str__(self) -> str:
-        way = "through" if self.moving[0] in self.inside else "past"
-        return f"send the overlay of {some(self.moving)} {way} the tunnel"
-
-
-@dataclass(frozen=True)
-class ReplaceTunnelKeys(HostStep):
-    """Let each host make a new key, and change to it together with its peers, one host after the other.
-    ``keys`` are the public ones of now, and ``previous`` the text that names the peers on each host."""
-
-    keys: Mapping[str, str]
-    previous: Mapping[str, str] = field(repr=False)
-
-    @property
-    def hosts(self) -> tuple[str, ...]:
-        return tuple(self.keys)
-
-    def __str__(self) -> str:
-        return f"replace the tunnel's keys of {some(self.keys)}, host by host"
-
-
-MeshStep = ConnectTunnel | RouteOverlay | ReplaceTunnelKeys
-"""Steps that change their ``hosts`` together: their ``host`` is ""."""
-TunnelStep = InstallPackages | RemovePackages | InstallTunnel | RemoveTunnel | ClosePorts
+    def undo(self) -> Note:
+        if self.previous:
+            return Note("last", write_back({CLOSED: " ".join(self.previous)}) + RELOAD_TUNNEL)
+        return Note("last", f"[ ! -e {GUARD} ] || sh {GUARD} down\nrm -f {CLOSED}\n" + RELOAD_TUNNEL)

@@ -15,7 +15,6 @@ from overweave.overlay.bench.advice import advice
 from overweave.overlay.bench.settings import candidates, left_alone
 from overweave.overlay.bench.trials import TURNS, Comparison, Trial, compare, trial_rounds
 from overweave.remote.facts.tuning import FILES, LinkSettings, parse_link
-from overweave.remote.undo import note_of
 
 ETHTOOL = """\
 tx-checksumming: off
@@ -39,7 +38,7 @@ def test_only_what_can_be_switched_is_tried_and_its_unit_knows_the_way_back():
         in offloads.files[FILES["offloads"]]
     )
     assert "Post=/usr/bin/env ip link set dev eth0 txqueuelen 10\n" in queue.files[FILES["queue"]]
-    assert "stop overweave-tune-queue.service" in note_of(queue).text
+    assert "stop overweave-tune-queue.service" in queue.undo().text
 
 
 @pytest.mark.parametrize(

@@ -16,8 +16,6 @@ from tests.unit.remote.test_apply import (
 )
 
 from overweave.core.errors import EngineError, Interrupted
-from overweave.remote.apply.containers import NO_PROGRAM
-from overweave.remote.apply.engine_retry import RETRY_SECONDS
 from overweave.remote.steps import (
     ConnectContainer,
     CreateNetwork,
@@ -30,6 +28,8 @@ from overweave.remote.steps import (
     StartContainers,
     StopContainers,
 )
+from overweave.remote.steps.containers import NO_PROGRAM
+from overweave.remote.steps.engine_retry import RETRY_SECONDS
 
 SEE = "\n  -> see `journalctl -u docker` on the host"
 RUN = RunContainer("a", "why", "web", {"Image": "x:1", "HostConfig": {"NetworkMode": "n"}})

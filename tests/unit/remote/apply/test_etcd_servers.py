@@ -7,7 +7,6 @@ from tests.contract.fakes import FakeClock
 
 from overweave.core.errors import DeadlineExceeded, StoreError
 from overweave.core.parallel import Cancel
-from overweave.remote.apply.etcd_servers import change_members
 from overweave.remote.apply.world import World
 from overweave.remote.steps import AddMember, RemoveMember
 
@@ -45,7 +44,7 @@ class List:
 
 def change(step, store):
     world = World({}, store, FakeClock(), Cancel(), lambda host, what: None)
-    change_members(step, world)
+    step.run(world)
     return store
 
 

@@ -11,7 +11,6 @@ from overweave.core.errors import DeadlineExceeded, EngineError, OverweaveError
 from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel
 from overweave.remote.apply.run import apply
-from overweave.remote.apply.swarm import LEAVE_SECONDS, SECONDS
 from overweave.remote.apply.world import World
 from overweave.remote.facts.swarm.nodes import gather_nodes, member, parse_member
 from overweave.remote.steps import (
@@ -29,6 +28,7 @@ from overweave.remote.steps import (
     UnlockSwarm,
     make_plan,
 )
+from overweave.remote.steps.swarm import LEAVE_SECONDS, SECONDS
 
 SEE = "\n  -> see `journalctl -u docker` on the host"
 

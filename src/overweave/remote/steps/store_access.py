@@ -1,22 +1,35 @@
-"""Tells the store who may use it."""
+"""The step that tells the store who may use it."""
 
 from __future__ import annotations
 
 import contextlib
+from dataclasses import dataclass, field
 
 from overweave.core.errors import StoreError
 from overweave.core.waiting import wait_until
 from overweave.remote.facts.credentials import AGENT_RULES, ENGINE_RULES, Credentials
-from overweave.remote.steps import GrantAccess
 
+from .base import HostStep, no_undo
 from .world import World
 
 NAMES = ("overweave-agent", "overweave-engine")
 SECONDS = 20.0
 
 
-def grant_access(step: GrantAccess, world: World) -> None:
-    admit(step.credentials, world)
+@dataclass(frozen=True)
+class GrantAccess(HostStep):
+    """Give the store the tokens of its agents and of the engines, and encrypt its agents' gossip with the
+    fleet's key."""
+
+    credentials: Credentials = field(repr=False)
+
+    def __str__(self) -> str:
+        return "restrict the store to the fleet's agents and engines"
+
+    def run(self, world: World) -> None:
+        admit(self.credentials, world)
+
+    undo = no_undo("no single host can roll back the store of the whole fleet")
 
 
 def admit(credentials: Credentials, world: World) -> None:

@@ -1,0 +1,289 @@
+"""Steps on the servers and agents of a store in Consul."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from dataclasses import dataclass
+from typing import ClassVar
+
+from overweave.core.command import change_script
+from overweave.core.errors import CommandFailed, DeadlineExceeded, StoreError
+from overweave.core.model import CONTAINER
+from overweave.core.parallel import each
+from overweave.core.store_protocols import ClusterStore
+from overweave.core.waiting import wait_until
+from overweave.remote import consul_version
+from overweave.remote.facts.store import consul as store_facts
+
+from .base import HostStep, no_undo
+from .etcd_servers import ServerGoes
+from .store_program import StopsStore, forget, recover, refuse_dying
+from .store_restore import agents_known
+from .world import World
+
+AGENT_SECONDS = 30.0
+VOTES_SECONDS = 60.0
+"""Autopilot gives a new server its vote after 10 steady seconds."""
+GONE_SECONDS = 30.0
+PATIENCE_SECONDS = 10.0
+"""How long a server may take to leave by itself. One that answers nobody never will."""
+VERSION = """\
+docker -H unix:///var/run/docker.sock run --rm --network none --entrypoint consul "$1" version
+"""
+UNKNOWN = "the store knows its agent under another id"
+FORGET_SECONDS = 30.0
+"""An agent that was just killed counts as failed after 4 s (measured), and can be removed only then."""
+
+
+@dataclass(frozen=True)
+class AwaitAgent(HostStep):
+    """Wait until the store's agent on a host has joined the servers. If it ``votes``, wait until raft counts
+    its vote and it has caught up with them. ``others`` are hosts with servers."""
+
+    others: tuple[str, ...] = ()
+    votes: bool = False
+
+    def __str__(self) -> str:
+        if self.votes:
+            return "wait until its server votes and has caught up with the leader"
+        return "wait until its agent has joined the servers"
+
+    def run(self, world: World) -> None:
+        # Read first how far the new server must get: a store in use is written to all the time.
+        target = max((_commit_index(world.consul(host)) for host in self.others), default=0)
+        store = world.consul(self.host)
+        missing = "its agent does not answer"
+
+        def is_ready() -> bool:
+            nonlocal missing
+            try:
+                agent = store_facts.agent(store)
+            except StoreError:
+                refuse_dying(world.writers[self.host])
+                return False
+            with contextlib.suppress(StoreError):
+                missing = _missing(self, store, agent, target)
+                if missing == UNKNOWN:
+                    agents_known(self.host, world)
+            return not missing
+
+        seconds = VOTES_SECONDS if self.votes else AGENT_SECONDS
+        try:
+            wait_until(is_ready, what="", seconds=seconds, clock=world.clock, longest=0.5)
+        except DeadlineExceeded as e:
+            e.host, e.message = self.host, f"after {seconds:g} s {missing}"
+            e.hint = f"see `{world.logs}` on the host"
+            raise
+
+    undo = no_undo("a host that went back alone would split the quorum")
+
+
+@dataclass(frozen=True)
+class RetireServer(HostStep):
+    """Make a host's server leave the quorum, stop it, and delete its copy of the store.
+
+    ``id`` is its id in raft, "" if raft does not know it. ``name`` is its agent's. ``others`` are hosts with
+    servers that stay.
+    """
+
+    id: str
+    name: str
+    others: tuple[str, ...]
+    run_as: str = CONTAINER
+
+    def __str__(self) -> str:
+        return "remove its server from the quorum, and delete its copy of the store"
+
+    def run(self, world: World) -> None:
+        """A server that answers leaves by itself; the others remove one that does not. A server that has left
+        runs on for 5 s, for those that still ask it. It is stopped without waiting for that."""
+        stop = forget(self.run_as)
+        if not self.id:
+            world.writers[self.host].do(stop)
+            return
+
+        def leave() -> None:
+            with contextlib.suppress(StoreError):
+                world.consul(self.host).leave()
+
+        def stop_when_gone() -> None:
+            _await_departure(self, world)
+            world.writers[self.host].do(stop)
+
+        each((leave, stop_when_gone), lambda act: act(), cancel=world.cancel).all()
+
+    undo = no_undo("a host that went back alone would split the quorum")
+
+
+@dataclass(frozen=True)
+class RemovePeer(ServerGoes):
+    """Remove a server from the quorum whose host is gone. ``id`` is its id in raft, ``name`` its agent's, ""
+    if unknown. ``host`` has a server that stays."""
+
+    def run(self, world: World) -> None:
+        _remove_from(world.consul(self.host), self)
+
+    undo = no_undo("a host that went back alone would split the quorum")
+
+
+@dataclass(frozen=True)
+class ForgetQuorum(StopsStore):
+    """Stop a server and delete its copy of the store, so that it can't vote in an old quorum."""
+
+    run_as: str = CONTAINER
+    destructive: ClassVar[bool] = True
+
+    def __str__(self) -> str:
+        return "stop its server, and delete its copy of the store"
+
+    def run(self, world: World) -> None:
+        world.writers[self.host].do(forget(self.run_as))
+
+    undo = no_undo("a host that went back alone would split the quorum")
+
+
+@dataclass(frozen=True)
+class RecoverQuorum(StopsStore):
+    """Make a server that has lost its quorum the only voter. ``id`` is its id in raft, and ``address``
+    includes the port."""
+
+    id: str
+    address: str
+    run_as: str = CONTAINER
+    destructive: ClassVar[bool] = True
+
+    def __str__(self) -> str:
+        return "restart its server as the only voter (raft/peers.json)"
+
+    def run(self, world: World) -> None:
+        peers = json.dumps([{"id": self.id, "address": self.address, "non_voter": False}])
+        world.writers[self.host].do(recover(self.run_as, peers.encode()))
+
+    undo = no_undo("a host that went back alone would split the quorum")
+
+
+@dataclass(frozen=True)
+class CheckVersion(HostStep):
+    """Check the version in an image: it must be a valid upgrade from those that are ``running``."""
+
+    image: str
+    running: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"check which version {self.image} has"
+
+    def run(self, world: World) -> None:
+        """Raises `Refused` if the image's version may not follow those that run."""
+        output = ""
+        with contextlib.suppress(CommandFailed):
+            output = world.writers[self.host].do(change_script(VERSION, self.image)).stdout
+        version = consul_version.said(output)
+        if refused := consul_version.forbidden(self.running, version):
+            refused.message = f"{self.image}: {refused.message}"
+            raise refused
+        world.progress(self.host, f"{self.image} is Consul {version}")
+
+    undo = no_undo("it changes nothing")
+
+
+@dataclass(frozen=True)
+class ForgetAgent(HostStep):
+    """Remove the agent of a host that is gone from the store's gossip and catalog. ``host`` is any that runs
+    the store. ``server`` is the agent's id in raft, "" if it has none: it is removed from there first."""
+
+    agent: str
+    server: str = ""
+    destructive: ClassVar[bool] = True
+
+    def __str__(self) -> str:
+        what = "server" if self.server else "agent"
+        return f"remove the {what} {self.agent} from the store"
+
+    def run(self, world: World) -> None:
+        """Remove the agent and wait until the store no longer lists it. Does nothing if that was done before.
+        Raises `StoreError` if the store refuses, and `DeadlineExceeded` if it still lists the agent."""
+        store = world.consul()
+        if self.server and any(peer.id == self.server for peer in store_facts.peers(store)):
+            store.remove_server(self.server)
+        if any(member.name == self.agent and not member.gone for member in store_facts.members(store)):
+            store.force_leave(self.agent)
+
+        def gone() -> bool:
+            # A leader that changes in between answers the next time.
+            with contextlib.suppress(StoreError):
+                known = {member.name for member in store_facts.members(store) if not member.gone}
+                known |= {node.name for node in store_facts.nodes(store)}
+                return self.agent not in known
+            return False
+
+        wait_until(
+            gone,
+            what=f"the store still lists its agent {self.agent}",
+            seconds=FORGET_SECONDS,
+            clock=world.clock,
+            host=self.host,
+            hint="does that host still run? `fab store-status` shows it",
+        )
+
+    undo = no_undo("the next run goes on with the removal")
+
+
+def _missing(step: AwaitAgent, store: ClusterStore, agent: store_facts.Agent, target: int) -> str:
+    """What an agent still lacks, "" if nothing."""
+    if not store.leader():
+        return "its agent has no leader"
+    if agent.server != step.votes:
+        return "its agent is still a server" if agent.server else "its agent is not a server yet"
+    nodes = [node for node in store_facts.nodes(store) if node.name == agent.name]
+    if not nodes:
+        return "the store does not know its agent"
+    if nodes[0].id != agent.id:
+        return UNKNOWN
+    if not step.votes:
+        return ""
+    if not any(peer.voter and peer.id == agent.id for peer in store_facts.peers(store)):
+        return "its server does not vote"
+    applied = agent.raft.applied_index if agent.raft else 0
+    return "" if applied >= target else f"its server has applied {applied} of {target} entries"
+
+
+def _commit_index(store: ClusterStore) -> int:
+    with contextlib.suppress(StoreError):
+        raft = store_facts.agent(store).raft
+        return raft.commit_index if raft else 0
+    return 0
+
+
+def _await_departure(step: RetireServer, world: World) -> None:
+    since = world.clock.monotonic()
+
+    def gone() -> bool:
+        for other in step.others:
+            with contextlib.suppress(StoreError):
+                store = world.consul(other)
+                is_peer = any(peer.id == step.id for peer in store_facts.peers(store))
+                is_alive = any(
+                    member.name == step.name and member.alive for member in store_facts.members(store)
+                )
+                if (is_peer or is_alive) and world.clock.monotonic() - since > PATIENCE_SECONDS:
+                    _remove_from(store, step)
+                return not (is_peer or is_alive)
+        return False
+
+    wait_until(
+        gone,
+        what="the other servers still list this one",
+        seconds=GONE_SECONDS,
+        clock=world.clock,
+        host=step.host,
+        hint="`fab store-status` shows who votes",
+        longest=0.3,
+    )
+
+
+def _remove_from(store: ClusterStore, step: RemovePeer | RetireServer) -> None:
+    if any(peer.id == step.id for peer in store_facts.peers(store)):
+        store.remove_server(step.id)
+    if step.name:
+        store.force_leave(step.name)

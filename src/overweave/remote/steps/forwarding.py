@@ -1,0 +1,142 @@
+"""Steps on an overlay's namespace: its FDB and neighbour entries, and leftover devices."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from overweave.core.command import change_script
+from overweave.remote.facts.namespaces import FOLDER
+
+from .base import HostStep, no_undo, some
+from .world import World
+
+MEND = """\
+cd "$1" || exit
+in=$2 device=$3
+[ -e "$in" ] || exit 0
+inside() { nsenter --net="$in" "$@" < /dev/null; }
+unless_gone() { inside "$@" 2> /dev/null || true; }
+while IFS= read -r what && IFS= read -r address && IFS= read -r mac && IFS= read -r vtep; do
+  case $what in
+    write)
+      inside bridge fdb replace "$mac" dev "$device" dst "$vtep" self permanent || exit
+      inside ip neigh replace "$address" lladdr "$mac" dev "$device" nud permanent || exit ;;
+    neighbour) unless_gone ip neigh del "$address" dev "$device" ;;
+    *) unless_gone bridge fdb del "$mac" dev "$device" dst "$vtep" self ;;
+  esac
+done
+"""
+"""Writes rows as the engine does (``ip neigh``, ``bridge fdb show`` on 20.10.5). The engine removes those
+that it knows of by itself, and overwrites the others when a container joins (measured)."""
+REMOVE = """\
+in=$1 device=$2 vni=$3
+inside() { if [ "$in" ]; then nsenter --net="$in" "$@"; else "$@"; fi; }
+[ -z "$in" ] || [ -e "$in" ] || exit 0
+if [ "$4" ]; then
+  links=$(inside ip -o link show type veth) || exit 1
+  if [ "$links" ]; then
+    echo "a container has joined there"
+    exit 1
+  fi
+fi
+if [ "$device" ]; then
+  inside ip -o link show type vxlan > /dev/null || exit 1
+  link=$(inside ip -o -d link show dev "$device" 2> /dev/null) || link=
+  case $link in
+    *"vxlan id $vni "*)
+      if [ -z "$4" ]; then
+        addresses=$(inside ip -o addr show dev "$device" scope global) || exit 1
+        case "$link$addresses" in
+          *" master "* | *" inet "* | *" inet6 "*)
+            echo "it has an address or a bridge now, so somebody uses it"
+            exit 1 ;;
+        esac
+      fi
+      inside ip link del dev "$device" || exit ;;
+  esac
+fi
+[ -z "$4" ] || { umount "$in" 2> /dev/null; rm -f "$in"; }
+"""
+
+
+@dataclass(frozen=True)
+class Row:
+    """Where an overlay sends packets for a container: its address, its MAC, and the VTEP of its host."""
+
+    address: str
+    mac: str
+    vtep: str
+
+    def __str__(self) -> str:
+        return f"{self.address} ({self.mac}) at {self.vtep}"
+
+
+@dataclass(frozen=True)
+class MendRows(HostStep):
+    """Correct the forwarding tables of an overlay on a host, in its ``namespace``: ``write`` the right rows
+    of containers, and delete wrong neighbours (by address) and wrong forwarding rows (by MAC and VTEP)."""
+
+    network: str
+    namespace: str
+    device: str
+    write: tuple[Row, ...] = ()
+    drop_neighbours: tuple[str, ...] = ()
+    drop_forwarding: tuple[tuple[str, str], ...] = ()
+
+    def __str__(self) -> str:
+        dropped = [*self.drop_neighbours, *map(" at ".join, self.drop_forwarding)]
+        parts = [
+            *([f"write rows of {some(map(str, self.write))}"] if self.write else []),
+            *([f"delete rows of {some(dropped)}"] if dropped else []),
+        ]
+        return f"on network {self.network}: {'; '.join(parts)}"
+
+    def run(self, world: World) -> None:
+        """Mend all rows in one round trip. Does nothing if the namespace is gone.
+
+        Each row is four lines of standard input: as arguments, 2,500 rows are more than Linux takes in one
+        argument of ``sh -c`` (128 KiB).
+        """
+        rows = "".join(f"{word}\n" for row in _words(self) for word in row)
+        world.writers[self.host].do(
+            change_script(MEND, FOLDER, self.namespace, self.device, stdin=rows.encode())
+        )
+
+    undo = no_undo("nobody wants the fault back")
+
+
+@dataclass(frozen=True)
+class RemoveVxlan(HostStep):
+    """Remove a vxlan device that no engine uses. ``namespace`` is the path of its namespace, "" for the
+    host's own. ``with_namespace``: remove that namespace of Docker's, too."""
+
+    namespace: str
+    device: str
+    vni: int
+    with_namespace: bool = False
+
+    def __str__(self) -> str:
+        inside = f" in {self.namespace}" if self.namespace else ""
+        if not self.device:
+            return f"remove namespace {self.namespace}"
+        more = ", and the namespace" if self.with_namespace else ""
+        return f"remove vxlan device {self.device} (VNI {self.vni}){inside}{more}"
+
+    def run(self, world: World) -> None:
+        """Raises `CommandFailed` if a container has joined the namespace in the meantime, if somebody uses
+        the device, or if that can't be found out."""
+        with_namespace = "yes" if self.with_namespace else ""
+        words = (self.namespace, self.device, str(self.vni), with_namespace)
+        world.writers[self.host].do(change_script(REMOVE, *words))
+
+    undo = no_undo("nobody wants the fault back")
+
+
+def _words(step: MendRows) -> Iterator[tuple[str, str, str, str]]:
+    for row in step.write:
+        yield "write", row.address, row.mac, row.vtep
+    for address in step.drop_neighbours:
+        yield "neighbour", address, "", ""
+    for mac, vtep in step.drop_forwarding:
+        yield "forwarding", "", mac, vtep

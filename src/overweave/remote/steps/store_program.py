@@ -1,0 +1,278 @@
+"""Steps on the store's service, and on its data on a host."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import dataclass, field
+from typing import ClassVar
+
+from overweave.core.command import Change, change_script, query_script
+from overweave.core.errors import CommandFailed, OverweaveError
+from overweave.core.model import SERVICE
+from overweave.core.printable import one_line
+from overweave.core.protocols import Writer
+from overweave.remote.facts.parsing import number
+from overweave.remote.facts.store.service import UNIT, UNIT_FILE
+from overweave.remote.stores.consul import CONFIG, CONTAINER, DATA, SECRETS, VOLUME
+from overweave.remote.undo import Note, bring_back, container_aside, if_exists
+
+from .base import HostStep, no_undo
+from .world import World
+
+MOST_STARTS = 3
+_DOCKER = 'docker() { command docker -H unix:///var/run/docker.sock "$@"; }\n'
+FORGET_CONTAINER = (
+    _DOCKER
+    + """\
+if docker container inspect "$1" > /dev/null 2>&1; then docker stop -t 0 "$1" > /dev/null || exit; fi
+docker volume inspect "$2" > /dev/null 2>&1 || exit 0
+folder=$(docker volume inspect -f '{{.Mountpoint}}' "$2") && [ "$folder" ] && rm -rf "$folder/raft"
+"""
+)
+FORGET_SERVICE = """\
+systemctl stop "$1" && rm -rf "$2/raft"
+"""
+_PEERS = """\
+umask 077
+cat > "$folder/raft/peers.json.new"
+sync "$folder/raft/peers.json.new" 2> /dev/null || true
+mv "$folder/raft/peers.json.new" "$folder/raft/peers.json"
+"""
+RECOVER_CONTAINER = (
+    "set -e\n"
+    + _DOCKER
+    + """\
+folder=$(docker volume inspect -f '{{.Mountpoint}}' "$2")
+test -d "$folder/raft"
+docker stop -t 5 "$1" > /dev/null
+"""
+    + _PEERS
+    + 'docker start "$1" > /dev/null\n'
+)
+RECOVER_SERVICE = (
+    """\
+set -e
+folder=$2
+test -d "$folder/raft"
+systemctl stop "$1"
+"""
+    + _PEERS
+    + 'systemctl start "$1"\n'
+)
+RUN = """\
+# A running store is not stopped for settings that Consul refuses.
+said=$(consul validate "$4" "$5" 2>&1) || { printf '%s\\n' "$said"; exit 1; }
+umask 022
+printf %s "$3" > "$2.new" && mv "$2.new" "$2" || exit
+sync "$2" 2> /dev/null
+systemctl daemon-reload && systemctl --quiet enable "$1" || exit
+systemctl reset-failed "$1" 2> /dev/null
+timeout 60 systemctl restart "$1" && exit
+journalctl -u "$1" -o cat -n 8 --no-pager 2> /dev/null
+exit 1
+"""
+START = """\
+systemctl reset-failed "$1" 2> /dev/null
+timeout 60 systemctl start "$1"
+"""
+REMOVE = """\
+systemctl --quiet disable "$1" 2> /dev/null
+timeout 60 systemctl stop "$1" 2> /dev/null
+rm -rf "$2" "$2.new" "$3" || exit
+systemctl daemon-reload
+systemctl reset-failed "$1" 2> /dev/null
+true
+"""
+TO_SERVICE = (
+    "set -e\n"
+    + _DOCKER
+    + """\
+folder=$(docker volume inspect -f '{{.Mountpoint}}' "$2")
+test -d "$folder"
+rm -rf "$3"
+umask 077
+mkdir -p "$3"
+cp -a "$folder/." "$3/"
+chown -R 0:0 "$3"
+chmod 700 "$3"
+"""
+)
+TO_CONTAINER = (
+    "set -e\n"
+    + _DOCKER
+    + """\
+systemctl --quiet disable "$1"
+timeout 60 systemctl stop "$1"
+docker volume create "$2" > /dev/null
+folder=$(docker volume inspect -f '{{.Mountpoint}}' "$2")
+test -d "$folder"
+rm -rf "$folder"/*
+cp -a "$3/." "$folder/"
+"""
+)
+TAIL_CONTAINER = 'docker -H unix:///var/run/docker.sock logs --tail 5 "$1" 2>&1'
+TAIL_SERVICE = 'journalctl -u "$1" -o cat -n 12 --no-pager 2>&1 | grep -v "^overweave-consul" | tail -n 5'
+STARTS = 'systemctl show -p NRestarts --value "$1"'
+_NO_SERVICE = """\
+systemctl --quiet disable {unit} 2> /dev/null
+timeout 60 systemctl stop {unit} 2> /dev/null
+rm -rf {files}
+systemctl daemon-reload
+systemctl reset-failed {unit} 2> /dev/null
+true
+"""
+_OLD_SERVICE = """\
+printf %s {text} > {path}.new && mv {path}.new {path} && systemctl daemon-reload || exit
+systemctl --quiet enable {unit}
+systemctl reset-failed {unit} 2> /dev/null
+# At a boot its engine waits for it, and it for this.
+systemctl --no-block {verb} {unit}
+"""
+_START_SERVICE = "systemctl --quiet enable {0} && systemctl --no-block start {0}\n"
+_NO_VOLUME = if_exists("volume", VOLUME, f"docker volume rm {VOLUME}")
+
+
+@dataclass(frozen=True)
+class StopsStore(HostStep):
+    @property
+    def restarts(self) -> tuple[str, ...]:
+        return ("consul",)
+
+
+@dataclass(frozen=True)
+class RunService(HostStep):
+    """Run the store as a systemd service, now and after each boot. ``replace``: it already runs, and is
+    restarted. ``new_data`` is the data folder that this creates, "" if it exists."""
+
+    unit: str
+    path: str
+    content: str = field(repr=False)
+    previous: str = field(default="", repr=False)
+    replace: bool = False
+    new_data: str = ""
+
+    def __str__(self) -> str:
+        return f"{'restart' if self.replace else 'run'} service {self.unit}"
+
+    @property
+    def restarts(self) -> tuple[str, ...]:
+        return ("consul",) if self.replace else ()
+
+    def run(self, world: World) -> None:
+        writer = world.writers[self.host]
+        try:
+            writer.do(change_script(RUN, self.unit, self.path, self.content, CONFIG, SECRETS))
+        except CommandFailed as e:
+            raise OverweaveError(
+                "the store does not start:\n"
+                + "\n".join(f"    {line}" for line in e.output.splitlines()[-8:]),
+                host=writer.host.name,
+                hint=f"correct `store: options:`; `journalctl -u {self.unit}` on the host shows more",
+            ) from e
+
+    def undo(self) -> Note:
+        if not self.previous:
+            files = shlex.join([self.path, f"{self.path}.new", *([self.new_data] if self.new_data else [])])
+            return Note("service", _NO_SERVICE.format(unit=self.unit, files=files))
+        path, text = shlex.quote(self.path), shlex.quote(self.previous)
+        verb = "restart" if self.replace else "stop"
+        return Note("service", _OLD_SERVICE.format(unit=self.unit, path=path, text=text, verb=verb))
+
+
+@dataclass(frozen=True)
+class StartService(HostStep):
+    unit: str
+
+    def __str__(self) -> str:
+        return f"start service {self.unit}"
+
+    def run(self, world: World) -> None:
+        world.writers[self.host].do(change_script(START, self.unit))
+
+    def undo(self) -> Note:
+        return Note("service", f"systemctl --no-block stop {self.unit}\n")
+
+
+@dataclass(frozen=True)
+class RemoveService(StopsStore):
+    """Stop the store's service on a host, and remove its unit and its ``data``."""
+
+    unit: str
+    path: str
+    data: str
+    destructive: ClassVar[bool] = True
+
+    def __str__(self) -> str:
+        return f"remove service {self.unit}, and its data"
+
+    def run(self, world: World) -> None:
+        world.writers[self.host].do(change_script(REMOVE, self.unit, self.path, self.data))
+
+    undo = no_undo("the next run goes on with the removal")
+
+
+@dataclass(frozen=True)
+class MoveStore(StopsStore):
+    """Stop the store on a host, and copy its data for what it is moved ``to``: a container or a service.
+
+    The old container or service is removed when the whole plan has succeeded, and so is the ``image`` that a
+    deployment had uploaded.
+    """
+
+    to: str
+    image: str = ""
+
+    def __str__(self) -> str:
+        return f"stop the store, and copy its data for a {self.to}"
+
+    def run(self, world: World) -> None:
+        # By now the old container or service is stopped and set aside: see `set_aside`.
+        script = TO_SERVICE if self.to == SERVICE else TO_CONTAINER
+        world.writers[self.host].do(change_script(script, UNIT, VOLUME, DATA))
+
+    def undo(self) -> Note:
+        if self.to != SERVICE:
+            return Note("engine", _NO_VOLUME + _START_SERVICE.format(UNIT))
+        return Note("engine", f"rm -rf {DATA}\n" + bring_back(CONTAINER))
+
+    def set_aside(self) -> tuple[Change, Note]:
+        if self.to != SERVICE:
+            remove = _NO_SERVICE.format(unit=UNIT, files=shlex.join([UNIT_FILE, DATA]))
+            return change_script('timeout 60 systemctl stop "$1"', UNIT), Note("settle", remove)
+        image = if_exists("image", self.image, f"docker rmi {shlex.quote(self.image)}") if self.image else ""
+        return container_aside(CONTAINER, then=_NO_VOLUME + image)
+
+
+def forget(run_as: str) -> Change:
+    """Stop a server, and remove its copy of the store."""
+    if run_as == SERVICE:
+        return change_script(FORGET_SERVICE, UNIT, DATA)
+    return change_script(FORGET_CONTAINER, CONTAINER, VOLUME)
+
+
+def recover(run_as: str, peers: bytes) -> Change:
+    """Restart a server with only these peers as voters."""
+    if run_as == SERVICE:
+        return change_script(RECOVER_SERVICE, UNIT, DATA, stdin=peers)
+    return change_script(RECOVER_CONTAINER, CONTAINER, VOLUME, stdin=peers)
+
+
+def refuse_dying(writer: Writer) -> None:
+    """Raise `OverweaveError` if Docker or systemd keeps restarting the agent, which will not help. The error
+    has the end of its log, which may be gone later."""
+    shown, result = writer.ask(query_script(STARTS, UNIT), query_script('test -e "$1"', UNIT_FILE))
+    if result.ok:
+        starts = number(shown.stdout) or 0
+        tail = query_script(TAIL_SERVICE, UNIT)
+    else:
+        starts = int(writer.engine.container(CONTAINER).get("RestartCount") or 0)
+        tail = query_script(TAIL_CONTAINER, CONTAINER)
+    if starts < MOST_STARTS:
+        return
+    (log,) = writer.ask(tail)
+    lines = [f"\n    {one_line(line, 200)}" for line in log.stdout.splitlines()[-5:]]
+    raise OverweaveError(
+        "its agent does not stay up" + (":" + "".join(lines) if lines else ""),
+        host=writer.host.name,
+        hint="fix the cause in `store: options:` or `store: image:` of the inventory, or in its program",
+    )

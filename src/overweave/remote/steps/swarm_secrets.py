@@ -1,0 +1,196 @@
+"""Steps on a swarm's secrets: its CA, its join tokens and its unlock key."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+
+from overweave.core.command import Secret, change_script
+from overweave.core.errors import DeadlineExceeded, EngineError
+from overweave.core.protocols import Engine, Json
+from overweave.core.waiting import wait_until
+from overweave.remote.facts import boot_unit
+from overweave.remote.facts.swarm import nodes as swarm
+from overweave.remote.facts.swarm.nodes import Cluster, Node, SwarmFacts
+
+from .base import HostStep, no_undo, some
+from .world import World
+
+SECONDS = 30.0
+FINISH = """\
+if systemctl --quiet is-enabled "$1" 2> /dev/null; then systemctl --no-block restart "$1"; fi
+"""
+AUTHORITY_SECONDS = 120.0
+"""Managers renew the certificates of 30 nodes at a time, and check every 3 s (swarmkit)."""
+
+
+@dataclass(frozen=True)
+class RenewAuthority(HostStep):
+    """``host`` is a manager's, in a swarm of so many ``nodes``."""
+
+    nodes: int
+
+    def __str__(self) -> str:
+        return f"renew the swarm's certificate authority, and the certificates of its {self.nodes} nodes"
+
+    def run(self, world: World) -> None:
+        """If a renewal is already under way, wait for that one: a second one would be of no use."""
+        engine = world.engine(self.host)
+        before = swarm.gather_nodes(engine)
+        if not before.cluster.rotating:
+            before = _change(engine, _with_new_authority, world)
+        reported = len(before.nodes) + 1
+        behind: list[Node] = []
+
+        def renewed() -> bool:
+            nonlocal reported
+            try:
+                facts = swarm.gather_nodes(engine)
+            except EngineError as e:
+                # Managers may elect another leader while they take their new certificates.
+                if e.status not in (500, 503):
+                    raise
+                return False
+            cluster = facts.cluster
+            behind[:] = [node for node in facts.nodes.values() if node.authority == before.cluster.authority]
+            if len(behind) < reported:
+                reported = len(behind)
+                world.progress(
+                    self.host,
+                    f"{len(facts.nodes) - reported} of {len(facts.nodes)} nodes have their new certificate",
+                )
+            return not cluster.rotating and all(
+                node.authority == cluster.authority for node in facts.nodes.values()
+            )
+
+        try:
+            wait_until(renewed, what="", seconds=AUTHORITY_SECONDS, clock=world.clock)
+        except DeadlineExceeded:
+            raise DeadlineExceeded(
+                f"not all nodes have a certificate of the new authority after {AUTHORITY_SECONDS:g} s"
+                + (f": {some(node.name for node in behind)}" if behind else ""),
+                host=self.host,
+                hint="the swarm goes on by itself when they answer, and the same command waits for it again; "
+                "remove nodes that are gone for good with `docker node rm` on a manager",
+            ) from None
+
+    undo = no_undo("the former secret is no longer trusted")
+
+
+@dataclass(frozen=True)
+class RenewJoinTokens(HostStep):
+    """``host`` is a manager's."""
+
+    def __str__(self) -> str:
+        return "renew the swarm's join tokens"
+
+    def run(self, world: World) -> None:
+        _change(world.engine(self.host), lambda cluster: dict(cluster.spec), world, join_tokens=True)
+
+    undo = no_undo("the former secret is no longer trusted")
+
+
+@dataclass(frozen=True)
+class ChangeAutolock(HostStep):
+    """``host`` is a manager's. ``on``: all managers wait for the unlock key when they start."""
+
+    on: bool
+
+    def __str__(self) -> str:
+        if self.on:
+            return "lock the swarm's managers: when they start, they wait for the unlock key"
+        return "let the swarm's managers start without an unlock key"
+
+    def run(self, world: World) -> None:
+        _change(world.engine(self.host), lambda cluster: _with_autolock(cluster, on=self.on), world)
+
+    undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
+
+
+@dataclass(frozen=True)
+class RenewUnlockKey(HostStep):
+    """``host`` is a manager's."""
+
+    def __str__(self) -> str:
+        return "renew the swarm's unlock key"
+
+    def run(self, world: World) -> None:
+        _change(world.engine(self.host), lambda cluster: dict(cluster.spec), world, unlock_key=True)
+
+    undo = no_undo("the former secret is no longer trusted")
+
+
+@dataclass(frozen=True)
+class UnlockSwarm(HostStep):
+    """Unlock a manager with a saved ``key``, or with the key of the manager on the host ``via``, which is
+    asked for it only when this step runs."""
+
+    via: str = ""
+    key: Secret | None = field(default=None, repr=False)
+
+    def __str__(self) -> str:
+        return f"unlock its manager with {f'the key from {self.via}' if self.via else 'the saved key'}"
+
+    def run(self, world: World) -> None:
+        engine = world.engine(self.host)
+        if swarm.member(engine).state != swarm.LOCKED:
+            return
+        try:
+            engine.unlock_swarm(self.key or world.engine(self.via).unlock_key())
+        except EngineError as e:
+            e.hint = "the key may have been renewed: `fab swarm-unlock-key` reads it from an unlocked manager"
+            raise
+        wait_until(
+            lambda: swarm.member(engine).active,
+            what="the engine has not rejoined its swarm",
+            seconds=SECONDS,
+            clock=world.clock,
+            host=self.host,
+            hint="see `journalctl -u docker` on the host: can it reach TCP 2377 of another manager?",
+        )
+        # By now Docker has given up starting its containers on the swarm's networks, and our unit may
+        # have, too.
+        world.writers[self.host].do(change_script(FINISH, boot_unit.UNIT))
+
+    undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
+
+
+def _with_autolock(cluster: Cluster, *, on: bool) -> Mapping[str, Json]:
+    now = cluster.spec.get("EncryptionConfig") or {}
+    return {**cluster.spec, "EncryptionConfig": {**now, "AutoLockManagers": on}}
+
+
+def _change(
+    engine: Engine,
+    new_spec: Callable[[Cluster], Mapping[str, Json]],
+    world: World,
+    *,
+    join_tokens: bool = False,
+    unlock_key: bool = False,
+) -> SwarmFacts:
+    """Change the swarm's specification. It is read again if somebody else changes it in the meantime. Returns
+    the facts from before the change."""
+
+    def changed() -> SwarmFacts | None:
+        facts = swarm.gather_nodes(engine)
+        cluster = facts.cluster
+        try:
+            engine.change_cluster(
+                cluster.version, new_spec(cluster), join_tokens=join_tokens, unlock_key=unlock_key
+            )
+        except EngineError as e:
+            if "out of sequence" not in e.message:
+                raise
+            return None
+        return facts
+
+    return wait_until(
+        changed, what="somebody else keeps changing the swarm", seconds=SECONDS, clock=world.clock
+    )
+
+
+def _with_new_authority(cluster: Cluster) -> Mapping[str, Json]:
+    """As `docker swarm ca --rotate` does it: a higher number, and no certificate."""
+    now = cluster.spec.get("CAConfig") or {}
+    kept = {key: value for key, value in now.items() if key not in ("SigningCACert", "SigningCAKey")}
+    return {**cluster.spec, "CAConfig": kept | {"ForceRotate": (now.get("ForceRotate") or 0) + 1}}
