@@ -13,9 +13,9 @@ from overweave.core.command import Secret
 from overweave.core.errors import EngineError, UsageError
 from overweave.core.model import PROBE_LABEL, Archive
 from overweave.lab.waiting import wait_for
-from overweave.remote.apply.containers import NO_PROGRAM
-from overweave.remote.apply.networks import NOT_CONNECTED
 from overweave.remote.facts.swarm.nodes import Member, gather_nodes, parse_member
+from overweave.remote.steps.containers import NO_PROGRAM
+from overweave.remote.steps.networks import NOT_CONNECTED
 
 IDLE = ["sh", "-c", "exec sleep 600"]
 
