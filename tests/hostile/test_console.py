@@ -92,11 +92,11 @@ def test_errors_are_safe(word):
 
 def test_an_error_keeps_its_lines():
     e = CommandFailed("x", 1, "a\nb\x1b[0m")
-    e.add_note("the whole story: /p")
+    e.add_note("log: /p")
     assert _with_notes(str(e), e) == (
         "`x` ended with exit code 1:\n"
         "    a\n"
         "    b\ufffd[0m\n"
         "  -> fix the cause, then run the same command again: it continues from there\n"
-        "the whole story: /p"
+        "log: /p"
     )

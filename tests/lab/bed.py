@@ -88,7 +88,7 @@ def fresh(name: str, hosts: int, subnet: str, engines: Sequence[str] = (), behin
 
 
 DROP_IN = "/etc/systemd/system/docker.service.d/zz-overweave.conf"
-STORY = "the whole story: "
+STORY = "log: "
 PROBE_LABEL = "io.overweave.probe"
 NOTHING_TO_DO = "nothing to do: everything is as wanted, and proven since the engines last started\n"
 GREEN = "6 of 6 directed pairs green on overweave"

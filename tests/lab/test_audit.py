@@ -91,7 +91,7 @@ def test_the_story_of_a_failure_is_named_and_holds_what_was_said(deployed):
     assert ran.status == 5, ran
     story = ran.story
     assert story is not None
-    assert ran.err.splitlines()[-1] == f"the whole story: {story}"
+    assert ran.err.splitlines()[-1] == f"log: {story}"
     assert story.parent == deployed.home / ".local/state/overweave/runs"
     assert [stat.S_IMODE(p.stat().st_mode) for p in (story, story.parent)] == [0o600, 0o700]
     text = story.read_text()

@@ -83,7 +83,7 @@ def test_a_host_is_added_and_no_other_engine_restarts(begun):
     assert begun.living(*FIRST) == before
     assert begun.deploy().out == NOTHING_TO_DO
     again, result = told(begun, "add-host", "host4")
-    assert again.out == "nothing to do: host4 carries all of it, and is proven\n"
+    assert again.out == "nothing to do: host4 is up to date, and proven\n"
     assert (result["kind"], result["hosts"], result["changed"]) == ("host-added", ["host4"], False)
 
 

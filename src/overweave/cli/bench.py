@@ -24,7 +24,7 @@ from .session import confirm, open_session, show
 FAILED = 1
 SECONDS = (0.1, 60.0)
 STREAMS = (1, 64)
-QUESTION = "Each setting goes on and off several times, and some cards drop their link for seconds then."
+QUESTION = "Each setting goes on and off several times, and some NICs drop their link for seconds then."
 PORTS = (0, 65535)
 
 
@@ -62,7 +62,7 @@ def bench_overlay(
     Compares the overlay with the network below it: throughput of one and of many TCP streams, requests and
     datagrams, with percentiles of their round trips, and the CPU in use. Says what would make it faster. No
     host is in two measurements at once. Loads the network and the hosts while it runs. Exit code 1 if the
-    overlay did not carry something.
+    overlay failed a measurement.
 
     Only --tune and --untune change hosts. --tune measures each setting six times on and six times off, and
     keeps it where it helps beyond noise, also across boots.

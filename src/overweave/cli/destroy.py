@@ -46,7 +46,7 @@ def destroy_overlay(
 
     Removes the network, those that apply-networks made, Consul with its data, the drop-in of docker.service,
     and images that Overweave brought. Refuses while a container of yours is on the network, running or not:
-    then nothing is removed. A swarm that you use for anything else stays. With --dead it goes on without
+    then nothing is removed. A swarm that you use for anything else stays. With --dead it continues without
     hosts that are gone for good, even if they had the store or managed the swarm.
 
     Example: fab destroy-overlay -H host1,host2 --yes

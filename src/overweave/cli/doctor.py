@@ -45,9 +45,9 @@ def doctor(
     Find what is wrong with networks in use.
 
     Finds a split gossip, engines that the store does not know, stale endpoints, addresses that two containers
-    have, rows that are missing or lead to another host, and vxlan devices that a killed engine left. Changes
-    nothing, and probes the paths between hosts only if they have lost each other: `fab validate-overlay`
-    tests every pair. Exit code 1 if something is wrong; `fab repair` fixes what has a known cause.
+    have, FDB and neighbour entries that are missing or wrong, and VXLAN interfaces that a killed engine left.
+    Read-only. Probes the paths between hosts only if they have lost each other: `fab validate-overlay` tests
+    every pair. Exit code 1 if something is wrong; `fab repair` fixes what has a known cause.
 
     Example: fab doctor -H host1,host2
     """
@@ -80,9 +80,10 @@ def repair(
     """
     Fix what doctor finds, and check again.
 
-    Begins with what disturbs least: heals the gossip without a restart, writes and deletes rows, disconnects
-    stale endpoints, removes leftover vxlan devices. What stops containers for a moment comes last, and only
-    after a yes; after a no, the earlier fixes stay. Faults without a known cause are reported and left alone.
+    Begins with what disturbs least: heals the gossip without a restart, fixes FDB and neighbour entries,
+    disconnects stale endpoints, removes leftover VXLAN interfaces. What stops containers for a moment comes
+    last, and only after a yes; after a no, the earlier fixes stay. Faults without a known cause are reported
+    and left alone.
 
     A host that does not answer may return with its containers. Its endpoints are removed only if you say that
     it won't, when asked or with --gone. Exit code 0 only if nothing is left; with --dry-run, only if
@@ -93,7 +94,7 @@ def repair(
     leaves = given_up_hosts(
         gone or (),
         yes=yes,
-        tell=lambda checkup: text.console(stderr=json == "-").print(text.checkup(checkup)),
+        report=lambda checkup: text.console(stderr=json == "-").print(text.checkup(checkup)),
     )
     with start(c, "repair", hosts, dry_run, yes, json) as run:
         session = run.session
@@ -134,7 +135,7 @@ def repair(
         elif result.refused:
             headline = Text("nothing was changed; now:", style="bold")
         else:
-            headline = Text("nothing to do" if result.after.healthy else "nothing that could be mended")
+            headline = Text("nothing to do" if result.after.healthy else "nothing that could be repaired")
         of_run = data.repair(
             result.before, result.plan, result.done, result.after, seconds, error=result.failed
         )
@@ -172,17 +173,17 @@ def _read_addresses(words: Iterable[str]) -> frozenset[str]:
     return addresses
 
 
-def given_up_hosts(words: Iterable[str], *, yes: bool, tell: Callable[[Checkup], None]) -> _Leaving:
-    """``tell`` shows the findings before somebody is asked. Raises `UsageError` for a wrong address."""
-    return _Leaving(_read_addresses(words), yes, tell)
+def given_up_hosts(words: Iterable[str], *, yes: bool, report: Callable[[Checkup], None]) -> _Leaving:
+    """``report`` shows the findings before somebody is asked. Raises `UsageError` for a wrong address."""
+    return _Leaving(_read_addresses(words), yes, report)
 
 
 class _Leaving:
     """Hosts that won't come back: those that ``--gone`` names, and those that somebody confirms when
     asked."""
 
-    def __init__(self, named: frozenset[str], yes: bool, tell: Callable[[Checkup], None]) -> None:
-        self.named, self._yes, self._tell = named, yes, tell
+    def __init__(self, named: frozenset[str], yes: bool, report: Callable[[Checkup], None]) -> None:
+        self.named, self._yes, self._report = named, yes, report
         self._asked: dict[str, bool] = {}
 
     def __call__(self, checkup: Checkup) -> frozenset[str]:
@@ -192,7 +193,7 @@ class _Leaving:
             # --yes agrees to short interruptions. It does not say that a host is gone.
             asks = sys.stdin.isatty() and not self._yes
             if asks and not self._asked:
-                self._tell(checkup)
+                self._report(checkup)
             self._asked[address] = asks and confirmed(question_about(address, steps))
         return self.named | {address for address, said in self._asked.items() if said}
 

@@ -84,7 +84,7 @@ def _carry_out(plans: Iterable[Plan], session: Session, progress: Progress, *, y
 
 
 def show(plans: Iterable[Plan], session: Session) -> None:
-    """Print the plans that `one_by_one` would carry out."""
+    """Print the plans that `one_by_one` would apply."""
     for plan in plans:
         text.console().print(text.plan(plan, session.fleet.names))
 
@@ -97,7 +97,7 @@ def one_by_one(
     progress: Progress,
     yes: bool,
 ) -> None:
-    """Carry out plans that each begin by stopping a host's engine, and prove the overlay after each. Asks
+    """Apply plans that each begin by stopping a host's engine, and prove the overlay after each. Asks
     before each, unless ``yes``. Raises `Exit` at the first host after which the proof is red."""
     for plan in plans:
         first = plan.steps[0]

@@ -51,7 +51,7 @@ class FleetCall(Call):
         return FleetContext(config, **self.attributes)
 
 
-SPEECH = {
+OUTPUT = {
     "quiet": "show only the result and errors, no progress",
     "verbose": "also every command on a host and how it ended, and in plans what changes in files",
     "no-color": "no colour; the same as NO_COLOR in the environment",
@@ -82,7 +82,7 @@ class Section(StrEnum):
 class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
     """A task for the whole fleet.
 
-    It has the options of `SPEECH`, and with an inventory also that of `MACHINES`. Fabric's ``--dry`` means
+    It has the options of `OUTPUT`, and with an inventory also that of `MACHINES`. Fabric's ``--dry`` means
     its ``--dry-run``. A task that has none refuses to run with ``--dry``, unless it ``only_looks``.
     """
 
@@ -137,7 +137,7 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
                 help=words,
                 attr_name=name.replace("-", "_") if "-" in name else None,
             )
-            for name, words in (SPEECH | (MACHINES if takes_inventory else {})).items()
+            for name, words in (OUTPUT | (MACHINES if takes_inventory else {})).items()
         ]
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 HELP = ("-h", "--help")
-SPEECH = ("-q", "--quiet", "-v", "--verbose", "--no-color")
+OUTPUT = ("-q", "--quiet", "-v", "--verbose", "--no-color")
 FILE = "--json"
 OF_SSH = ("-H", "-i", "-S")
 """Fabric's own options. After a task that still needs an argument, Invoke would take them for it."""
@@ -25,8 +25,8 @@ def usual(words: Sequence[str], tasks: Collection[str]) -> list[str]:
     """Lets ``--json`` without a file mean standard output, ``-q`` stand before the task, and ``-H``
     anywhere."""
     first = next((at for at, word in enumerate(words) if word in tasks), 0)
-    early = [word for word in words[:first] if word in SPEECH]
-    late = [word for word in words[:first] if word not in SPEECH]
+    early = [word for word in words[:first] if word in OUTPUT]
+    late = [word for word in words[:first] if word not in OUTPUT]
     ordered = [*late, *words[first : first + 1], *early, *words[first + 1 :]]
     first_words: list[str] = []
     rest: list[str] = []

@@ -79,9 +79,7 @@ def add_host(
 
         result = add.add(run.session, names, before)
         listed = ", ".join(names)
-        done = (
-            f"added: {listed}" if result.plan else f"nothing to do: {listed} carries all of it, and is proven"
-        )
+        done = f"added: {listed}" if result.plan else f"nothing to do: {listed} is up to date, and proven"
         _conclude(run, "host-added", names, result, done)
 
 
@@ -114,8 +112,8 @@ def remove_host(
 
     Refuses while a container of yours is on the overlay there. Removes the host's anchor, agent, settings and
     images, and restarts its engine without the cluster flags. Removes its registration and endpoints from the
-    store, and the rows that lead to it from all other hosts, where nothing restarts. With --dead all of that
-    happens without contacting the host; if it answers, the task refuses. At the end the other hosts are
+    store, and its FDB and neighbour entries from all other hosts, where nothing restarts. With --dead all of
+    that happens without contacting the host; if it answers, the task refuses. At the end the other hosts are
     tested.
 
     Example: fab remove-host web4
@@ -191,7 +189,7 @@ def replace_host(
     Replace a dead host with a new machine.
 
     Does in one run what remove-host with --dead does for the old machine, and add-host for the new one. The
-    new machine may have the old address or another one. It must not carry an overlay of Overweave yet.
+    new machine may have the old address or another one. It must not have an overlay of Overweave yet.
 
     Example: fab replace-host web4
     """

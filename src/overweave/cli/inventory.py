@@ -38,9 +38,9 @@ def init(
     """
     Write a commented inventory from what the hosts are.
 
-    Looks at engines, addresses and networks, and changes nothing on the hosts. Every line says why: what was
-    asked for stands there, what is so by default is commented out with the value that it has on these hosts.
-    A plan by that inventory is the plan by what it was made of. No secrets are in it.
+    Gathers facts on engines, addresses and networks, and changes nothing on the hosts. Each line has a
+    comment: settings that you gave are active, defaults are commented out with their value on these hosts.
+    The inventory gives the same plan as the command line that made it. It holds no secrets.
 
     Example: fab init -H host1,host2
     """
@@ -103,9 +103,9 @@ def show_inventory(c: FleetContext, inventory: str | None = None, json: str | No
 @cluster_task(name="inventory-schema", section=Section.INVENTORY, only_looks=True)
 def inventory_schema(c: FleetContext) -> None:
     """
-    Print the JSON Schema of an inventory, by which editors complete and check it.
+    Print the inventory's JSON Schema, for editors.
 
-    For those that use yaml-language-server, a first line of the inventory names the file:
+    With yaml-language-server, name the file in the first line of the inventory:
     # yaml-language-server: $schema=inventory.schema.json
 
     Example: fab inventory-schema > inventory.schema.json

@@ -22,7 +22,7 @@ from overweave.lab.recipe import DEFAULT, RECIPES
 from .executor import FleetContext, cluster_task
 from .progress import Progress
 
-NAME = {"name": "of the lab; several can stand side by side (default: lab)"}
+NAME = {"name": "of the lab; several can run side by side (default: lab)"}
 
 
 def inventory_path(name: str) -> Path:

@@ -1,4 +1,4 @@
-"""How much a run tells, as --quiet and --verbose say."""
+"""How much a run prints, as --quiet and --verbose say."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from enum import Enum
 
 
 class Loudness(Enum):
-    """How much a run tells besides its result and its errors."""
+    """How much a run prints besides its result and its errors."""
 
     QUIET = 0
     PROGRESS = 1

@@ -28,8 +28,8 @@ ENDED = "the store is removed; if the inventory says `backend: consul`, change i
     name="migrate",
     section=Section.SWARM,
     help={
-        "to": "swarm, or consul for the way back, which is open until --finish",
-        "finish": "take the store away when all hosts are in the swarm",
+        "to": "swarm, or consul to roll back, which is possible until --finish",
+        "finish": "remove the store when all hosts are in the swarm",
         "yes": "don't ask before containers stop",
         "dry-run": "print what would be done, host by host, and end",
     },
@@ -60,7 +60,7 @@ def migrate(
     if finish == bool(to) or to not in ("", SWARM, CONSUL):
         raise UsageError(
             f"--to {to}: there is no such move" if to and not finish else "say either --to or --finish",
-            hint=f"take --to {SWARM}, or --to {CONSUL} for the way back, or --finish",
+            hint=f"use --to {SWARM}, or --to {CONSUL} to roll back, or --finish",
         )
     with start(c, "migrate", hosts, dry_run, yes, json, network=network) as run:
         if finish:
@@ -78,7 +78,7 @@ def move(
     dry_run: bool = False,
     yes: bool = False,
 ) -> None:
-    """Show the turns, ask, and carry them out. Raises `Exit` if a proof is red."""
+    """Show the turns, ask, and apply them. Raises `Exit` if a proof is red."""
     from overweave.cli.report import migrate_data, migrate_text
     from overweave.hosts.migrate.run import carry_out, make_migration
     from overweave.hosts.migrate.turn import Turn

@@ -49,9 +49,9 @@ def deploy_overlay(
     """
     Make one proven overlay network across all hosts.
 
-    First looks for what would break, and prints the plan. Then changes only what differs, behind health
-    gates: a host that does not pass gets its changes undone. At the end, tests every pair of hosts in both
-    directions. A second run on the same hosts changes nothing.
+    Runs preflight and prints the plan. Then changes only what differs, with a health gate after each batch:
+    a host that fails it is rolled back. At the end, tests every pair of hosts in both directions. A second
+    run on the same hosts changes nothing.
 
     Example: fab deploy-overlay -H host1,host2
     """
@@ -209,7 +209,7 @@ def validate_overlay(
     Test the overlay network between all hosts.
 
     Tests each pair in both directions: between containers (name, ping, UDP, TCP, 1 MiB over TCP, a full-size
-    packet that must not be fragmented, the VXLAN rows), and between their hosts. Names the cause and the
+    packet that must not be fragmented, the FDB entries), and between their hosts. Names the cause and the
     remedy of each failure. Changes nothing. Exit code 1 if a test fails.
 
     Example: fab validate-overlay -H host1,host2 --check 'dns|icmp' --repeat 5

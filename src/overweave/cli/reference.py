@@ -12,7 +12,7 @@ from invoke.collection import Collection
 from invoke.parser.argument import Argument
 
 from .collection import collect
-from .executor import MACHINES, SHORT, SPEECH
+from .executor import MACHINES, OUTPUT, SHORT
 
 HEAD = """\
 # Tasks
@@ -46,13 +46,13 @@ def _page_lines(tasks: Collection) -> Iterator[str]:
         str(context.name): [
             (_typed(arg), arg.help or "")
             for arg in context.args.values()
-            if arg.names[0] not in SPEECH | MACHINES
+            if arg.names[0] not in OUTPUT | MACHINES
         ]
         for context in tasks.to_contexts()
     }
     shared = _shared(option for its in options.values() for option in its)
     yield HEAD
-    for name, words in SPEECH.items():
+    for name, words in OUTPUT.items():
         typed = ", ".join([f"--{name}", *(f"-{letter}" for letter in SHORT.get(name, ()))])
         yield from _items([(typed, words)])
     yield "\nMost tasks have these:\n"

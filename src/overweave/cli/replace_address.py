@@ -35,7 +35,7 @@ def replace_address(
     A node keeps the address with which it joined. So the host leaves the swarm, and joins again with the
     address that it has now, or with `advertise:` of the inventory. It gets its role and its labels back, and
     its containers their networks, without a restart. The swarm keeps its leader. If the run is interrupted,
-    the same command goes on.
+    the same command continues.
 
     Example: fab replace-address host2 -H host1,host2,host3
     """

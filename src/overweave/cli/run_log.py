@@ -112,7 +112,7 @@ def _bounded(text: str) -> str:
 
 
 @contextlib.contextmanager
-def story(task: str, warn: Progress) -> Iterator[RunLog]:
+def logged(task: str, warn: Progress) -> Iterator[RunLog]:
     """A log that records how the run ended. An error gets a note with the log's path, unless the command line
     was wrong."""
     head = f"overweave {__version__}, in {os.getcwd()}: {shlex.join(sys.argv)}"
@@ -123,7 +123,7 @@ def story(task: str, warn: Progress) -> Iterator[RunLog]:
         ended = f"exit code {e.code}" if isinstance(e, Exit) else "" if str(e) else "interrupted"
         log.note("", f"ended by {type(e).__name__}: {ended or e}")
         if log.path and _is_worth_it(e):
-            e.add_note(f"the whole story: {log.path}")
+            e.add_note(f"log: {log.path}")
         raise
     finally:
         log.close()

@@ -37,7 +37,7 @@ def prove_services(
     """
     Test that every host reaches services of the swarm.
 
-    Makes two services with a replica on every host, calls them, and removes them. Calls them by name from a
+    Creates two services with a replica on every host, calls them, and removes them. Calls them by name from a
     container on every host, through DNS round robin and through the virtual address that the kernel spreads
     over the replicas. Calls their published ports from every host to every host: the host's own replica, and
     any replica through the routing mesh. Fetches 3 MB through the mesh.

@@ -28,7 +28,7 @@ from .executor import FleetContext
 from .fleet import fleet
 from .inventory_file import VAGRANT
 from .progress import Progress as Progress
-from .run_log import story
+from .run_log import logged
 
 if TYPE_CHECKING:
     # Tasks that contact no host, and those that refuse to start, need not wait for these.
@@ -70,7 +70,7 @@ def open_session(
         pending.fleet = wanted
     config: fabric.Config = c.config
     with contextlib.ExitStack() as stack:
-        log = stack.enter_context(story(c.task_name, progress))
+        log = stack.enter_context(logged(c.task_name, progress))
         progress.also = log.note
         shown = progress
 

@@ -65,11 +65,11 @@ def rotate_certificates(
     json: str | None = None,
 ) -> None:
     """
-    Replace the certificate authority and all certificates.
+    Replace the CA and all certificates.
 
-    Works in rounds: all hosts trust both authorities; each gets a certificate of the new one; all forget the
+    Works in rounds: all hosts trust both CAs; each gets a certificate of the new one; all forget the
     old one. Agents read their new certificates while they run. Engines restart only if they use HTTPS
-    themselves, with a single server or with `store: tls: true`; they do so in batches, behind health gates.
+    themselves, with a single server or with `store: tls: true`; they do so in batches, with health gates.
     If the run is interrupted, `fab deploy-overlay` finishes it.
 
     A swarm replaces its certificates by itself, and no engine restarts. The task starts that, waits for it,

@@ -1,4 +1,4 @@
-"""Tasks that change the store's servers: which hosts carry one, and what they run."""
+"""Tasks that change the store's servers: which hosts run one, and what they run."""
 
 from __future__ import annotations
 
@@ -211,8 +211,8 @@ def recover_quorum(
         c, inventory, progress=progress, task="recover-lost-quorum", only_looks=dry_run
     ) as session:
         wanted = session.fleet
-        _, standing = look_at(session)
-        if not standing.leader:
+        _, state = look_at(session)
+        if not state.leader:
             planned = make_recovery(session, wanted, survivor)
             if dry_run:
                 text.console().print(_plan_with_findings(session, planned))

@@ -8,8 +8,9 @@ from invoke.exceptions import Exit
 from rich.console import Group
 from rich.text import Text
 
-from overweave.backends.swarm import lost_quorum, managers, rotate
+from overweave.backends.swarm import lost_quorum, managers
 from overweave.backends.swarm.gather import gather_for_swarm
+from overweave.backends.swarm.rotate import join_tokens
 from overweave.cli.report import data, text
 from overweave.core.model import ALL_AT_ONCE
 from overweave.overlay import changes, deploy
@@ -40,7 +41,7 @@ def rotate_join_tokens(
     Example: fab rotate-join-tokens -H host1,host2
     """
     with start(c, "rotate-join-tokens", hosts, dry_run, json=json) as run:
-        plan = rotate.join_tokens(gather_for_swarm(run.session))
+        plan = join_tokens(gather_for_swarm(run.session))
         renew(run, plan, "the join tokens are replaced: old ones no longer work")
 
 

@@ -10,7 +10,7 @@ from .options import HOSTS, OptionGroup
 from .session import Progress, open_session, show
 
 BROKEN = 1
-"""Exit code if the packet does not arrive, or something on its way is wrong."""
+"""Exit code if the packet does not arrive, or something on its path is wrong."""
 
 
 @cluster_task(
@@ -45,7 +45,7 @@ def trace(
     directions. Marks the first broken hop with its remedy. Changes nothing. Exit code 1 if the packet does
     not arrive in both directions, or nothing listens at --port.
 
-    If the target is a service of the swarm, the way leads through its virtual address to one of its tasks.
+    If the target is a service of the swarm, the path leads through its virtual address to one of its tasks.
 
     Example: fab trace web db -H host1,host2 --capture
     """

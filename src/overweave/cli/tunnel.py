@@ -38,8 +38,8 @@ def leave_tunnel(
     Take a running overlay out of its encrypted tunnel.
 
     Opens the overlay's ports, and sends its packets past the tunnel, host by host, with a proof after each.
-    If one is red, all hosts go back into the tunnel. At the end, removes the tunnel with its keys and
-    packages. `fab deploy-overlay --encrypt` is the way in.
+    If one is red, all hosts roll back into the tunnel. At the end, removes the tunnel with its keys and
+    packages. `fab deploy-overlay --encrypt` encrypts it again.
 
     An overlay that was encrypted from its start knows its hosts by addresses in the tunnel. Each of them
     first gets its own, which interrupts its containers.

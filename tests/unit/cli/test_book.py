@@ -37,7 +37,7 @@ def test_all_steps_are_done_in_their_order_and_told(capsys):
 
 @pytest.mark.parametrize("end", [Exit(code=1), Refused("no"), KeyboardInterrupt()])
 def test_the_first_gate_that_is_red_ends_it_and_says_how_it_goes_on(end):
-    end.add_note("the whole story: x.log")
+    end.add_note("log: x.log")
     book = Book(b=end)
     with pytest.raises(type(end)) as caught:
         book.follow()
@@ -45,7 +45,7 @@ def test_the_first_gate_that_is_red_ends_it_and_says_how_it_goes_on(end):
     assert caught.value.__notes__ == [
         "stopped at step 2 of 3, b: the later steps were not run\n"
         "  -> fix the cause, then run the same command with --from-step b",
-        "the whole story: x.log",
+        "log: x.log",
     ]
 
 

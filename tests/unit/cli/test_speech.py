@@ -9,7 +9,7 @@ import fabric
 import pytest
 
 from overweave.cli.collection import collect
-from overweave.cli.executor import SPEECH, ClusterTask, FleetContext, cluster_task
+from overweave.cli.executor import OUTPUT, ClusterTask, FleetContext, cluster_task
 from overweave.cli.session import Progress
 from overweave.core.protocols import Record
 
@@ -60,7 +60,7 @@ def test_every_task_has_them_and_help_for_each_of_its_options(tmp_path):
     tasks = collect(tmp_path)
     for context in tasks.to_contexts():
         assert isinstance(tasks[context.name], ClusterTask)
-        assert {f"--{name}" for name in SPEECH} <= set(context.flag_names())
+        assert {f"--{name}" for name in OUTPUT} <= set(context.flag_names())
         without = [arg.names[0] for arg in context.args.values() if not arg.help and not arg.positional]
         assert without == [], context.name
 

@@ -1,4 +1,4 @@
-"""Writes an inventory that people can go on with: what was asked for, with remarks from what the hosts say.
+"""Writes an inventory that people can build on: what was asked for, with remarks from what the hosts say.
 
 It has the order and the words of inventory/example.yml. Defaults are commented out, with the values that they
 have on these hosts. If they were set, the inventory would keep them even when the hosts change.
@@ -41,14 +41,13 @@ NO_WORDS = {"y", "n", "yes", "no", "on", "off", "true", "false", "null"}
 """Words that YAML does not read as text."""
 
 
-def inventory(wanted: Fleet, settled: Fleet, facts: FleetFacts) -> str:
-    """The text for a fleet. ``wanted`` is the fleet as it was asked for, without listed networks. ``settled``
-    is the same fleet after a look at the hosts: with its backend, and with marks on the hosts that carry the
-    store or the managers."""
-    return HEAD + "\n".join(_inventory_lines(wanted, settled, facts)) + "\n"
+def inventory(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> str:
+    """The text for a fleet. ``wanted`` is the fleet as it was asked for, without listed networks.
+    ``resolved`` is the same fleet after gathering facts: with its backend, its servers and its managers."""
+    return HEAD + "\n".join(_inventory_lines(wanted, resolved, facts)) + "\n"
 
 
-def _inventory_lines(wanted: Fleet, settled: Fleet, facts: FleetFacts) -> Iterator[str]:
+def _inventory_lines(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> Iterator[str]:
     backends = abilities(wanted, facts.hosts)
     common = _common_access([host.access for host in wanted.hosts])
     if common:
@@ -57,7 +56,7 @@ def _inventory_lines(wanted: Fleet, settled: Fleet, facts: FleetFacts) -> Iterat
             yield from _with_remark(f"  {name}: {_yaml_value(value)}", "all hosts are reached so")
     yield "\nhosts:"
     # A tunnel has addresses of its own, and the inventory names those below it.
-    chosen, refused = underlay_addresses(facts.with_fleet(replace(wanted, tunnel=settled.tunnel)))
+    chosen, refused = underlay_addresses(facts.with_fleet(replace(wanted, tunnel=resolved.tunnel)))
     doubts = {refusal.host: refusal for refusal in refused}
     for host, ability in zip(wanted.hosts, backends.hosts, strict=True):
         yield from _host_section(
@@ -66,18 +65,18 @@ def _inventory_lines(wanted: Fleet, settled: Fleet, facts: FleetFacts) -> Iterat
             facts,
             [name for name in ACCESS if name not in common],
             chosen.get(host.name, doubts.get(host.name)),
-            settled,
+            resolved,
         )
     yield ""
     yield from _with_remark(f"backend: {wanted.backend}", _backend(wanted, backends))
     yield "\nnetwork:"
     yield from _network_section(wanted.network, chosen, facts)
     yield ""
-    yield from _tunnel_section(settled)
+    yield from _tunnel_section(resolved)
     yield ""
-    yield from _store_section(wanted, settled)
+    yield from _store_section(wanted, resolved)
     yield ""
-    yield from _swarm_section(wanted, settled)
+    yield from _swarm_section(wanted, resolved)
     yield ""
     yield from _images_section(wanted.images)
     others = sorted({line for host in wanted.hosts for line in _other_overlays(host.name, facts, wanted)})
@@ -106,7 +105,7 @@ def _host_section(
     facts: FleetFacts,
     own: list[str],
     advertise: Advertise | Refused | None,
-    settled: Fleet,
+    resolved: Fleet,
 ) -> Iterator[str]:
     yield from _with_remark(f"  {_yaml_value(host.name)}:", _engine(ability, facts))
     yield from _with_remark(f"    address: {_yaml_value(host.access.address)}", "how ssh reaches it")
@@ -114,11 +113,11 @@ def _host_section(
         if (value := _reached_by(host.access, key)) is not None:
             yield from _with_remark(f"    {key}: {_yaml_value(value)}", "")
     yield from _advertise(host, advertise, facts.hosts[host.name].reached_at)
-    settled_host = settled.host(host.name)
-    carries = "a server of the cluster store"
-    yield from _mark("store", host.store, settled_host.store and not settled.managers, carries)
+    resolved_host = resolved.host(host.name)
+    role = "a server of the cluster store"
+    yield from _mark("store", host.store, resolved_host.store and not resolved.managers, role)
     yield from _mark(
-        "manager", host.manager, settled_host.manager and bool(settled.managers), "a manager of the swarm"
+        "manager", host.manager, resolved_host.manager and bool(resolved.managers), "a manager of the swarm"
     )
     if host.endpoint:
         yield from _with_remark(
@@ -166,11 +165,11 @@ def _advertise(host: Host, own_address: Advertise | Refused | None, reached_at: 
         )
 
 
-def _mark(key: str, asked: bool, chosen: bool, carries: str) -> Iterator[str]:
+def _mark(key: str, asked: bool, chosen: bool, role: str) -> Iterator[str]:
     if asked:
-        yield from _with_remark(f"    {key}: true", f"{carries}, as it was given")
+        yield from _with_remark(f"    {key}: true", f"{role}, as it was given")
     elif chosen:
-        yield from _with_remark(f"    # {key}: true", f"{carries}: chosen by itself")
+        yield from _with_remark(f"    # {key}: true", f"{role}: chosen by itself")
 
 
 def _backend(wanted: Fleet, abilities: Abilities) -> str:
@@ -198,33 +197,35 @@ def _network_section(network: Network, chosen: Mapping[str, Advertise], facts: F
         yield from _with_remark(f"  options: {_yaml_value(dict(network.options))}", "of the overlay driver")
 
 
-def _tunnel_section(settled: Fleet) -> Iterator[str]:
-    """``settled`` has the tunnel that the hosts have, even if nobody asked for it."""
+def _tunnel_section(resolved: Fleet) -> Iterator[str]:
+    """``resolved`` has the tunnel that the hosts have, even if nobody asked for it."""
     purpose = "a tunnel between the hosts, with the whole overlay inside; docs/tunnel.md"
-    if settled.tunnel is None:
+    if resolved.tunnel is None:
         yield from _with_remark("# underlay: wireguard", f"not encrypted; this makes {purpose}")
         return
     yield from _with_remark("underlay:", purpose)
     yield "  kind: wireguard"
-    yield from _with_remark(f"  port: {settled.tunnel.port}", "UDP")
-    if settled.tunnel.subnet:
-        yield from _with_remark(f"  subnet: {settled.tunnel.subnet}", "of the hosts' addresses in the tunnel")
+    yield from _with_remark(f"  port: {resolved.tunnel.port}", "UDP")
+    if resolved.tunnel.subnet:
+        yield from _with_remark(
+            f"  subnet: {resolved.tunnel.subnet}", "of the hosts' addresses in the tunnel"
+        )
 
 
-def _store_section(wanted: Fleet, settled: Fleet) -> Iterator[str]:
-    store, used = wanted.store, settled.store
+def _store_section(wanted: Fleet, resolved: Fleet) -> Iterator[str]:
+    store, used = wanted.store, resolved.store
     keys = _store_keys(store, wanted.backend)
     if keys:
         yield "store:"
         for key, (value, remark) in keys.items():
             yield from _with_remark(f"  {key}: {_yaml_value(value)}", remark)
         return
-    mark = "" if settled.managers else f"{len(settled.servers)} of {len(settled.hosts)} hosts carry one"
-    none = "a swarm has none; " if settled.managers else ""
+    mark = "" if resolved.managers else f"{len(resolved.servers)} of {len(resolved.hosts)} hosts run one"
+    none = "a swarm has none; " if resolved.managers else ""
     yield from _with_remark("# store:", f"{none}docs/cluster-store/store.md")
     yield from _with_remark(f"#   kind: {used.kind}", "what all engines can have")
     yield from _with_remark(f"#   image: {used.image}", "hosts without a registry: see `images`")
-    yield from _with_remark(f"#   servers: {len(settled.servers) or 3}", mark)
+    yield from _with_remark(f"#   servers: {len(resolved.servers) or 3}", mark)
     yield from _with_remark(
         "#   backup: {every: daily, keep: 7}", "made by each host with a server, by itself"
     )
@@ -241,7 +242,7 @@ def _store_keys(store: Store, backend: str) -> dict[str, tuple[object, str]]:
         keys["image"] = (store.image, "hosts without a registry: see `images`")
     if not store.external and store.port != PORTS[store.kind]:
         keys["port"] = (store.port, "HTTP, on loopback alone")
-    plain = {"servers": "hosts that carry one", "tls": "", "run_as": "", "options": ""}
+    plain = {"servers": "hosts that run one", "tls": "", "run_as": "", "options": ""}
     for key, remark in plain.items():
         value = getattr(store, key)
         if value != getattr(Store(), key):
@@ -257,7 +258,7 @@ def _store_keys(store: Store, backend: str) -> dict[str, tuple[object, str]]:
     return {} if set(keys) == {"kind"} and backend == store.kind else keys
 
 
-def _swarm_section(wanted: Fleet, settled: Fleet) -> Iterator[str]:
+def _swarm_section(wanted: Fleet, resolved: Fleet) -> Iterator[str]:
     swarm = wanted.swarm
     keys = {
         f.name: value for f in fields(Swarm) if (value := getattr(swarm, f.name)) != getattr(Swarm(), f.name)
@@ -266,11 +267,13 @@ def _swarm_section(wanted: Fleet, settled: Fleet) -> Iterator[str]:
         yield "swarm:"
         yield from (f"  {key}: {_yaml_value(value)}" for key, value in keys.items())
         return
-    used = f"{len(settled.managers)} of {len(settled.hosts)} hosts are managers" if settled.managers else ""
-    yield from _with_remark(
-        "# swarm:", "docs/swarm.md" if settled.managers else "not used by a store; docs/swarm.md"
+    used = (
+        f"{len(resolved.managers)} of {len(resolved.hosts)} hosts are managers" if resolved.managers else ""
     )
-    yield from _with_remark(f"#   managers: {len(settled.managers) or 3}", used or "an odd number")
+    yield from _with_remark(
+        "# swarm:", "docs/swarm.md" if resolved.managers else "not used by a store; docs/swarm.md"
+    )
+    yield from _with_remark(f"#   managers: {len(resolved.managers) or 3}", used or "an odd number")
     yield from _with_remark("#   port: 4789", "UDP, of VXLAN; another one needs Docker 19.03")
 
 

@@ -32,7 +32,7 @@ def turns(findings: Iterable[Finding], moves: Sequence[Turn], order: Sequence[st
         if turn.host:
             parts.append(Text(f"stops meanwhile: {', '.join(turn.stops) or 'nothing of a user'}"))
         if turn.proves:
-            parts.append(Text(f"proven behind it: {', '.join(turn.proves)}"))
+            parts.append(Text(f"proven after it: {', '.join(turn.proves)}"))
     if len(hosts) > 1:
         parts.append(Text(APART))
     return Group(*parts)

@@ -20,7 +20,7 @@ H = TypeVar("H", bound=Hashable)
 
 MOST = 10
 """The most faults below the table. All of them are in --json, and --tree shows them in their places."""
-UNTOLD = "?"
+UNREPORTED = "?"
 """Stands for what no engine reported."""
 
 
@@ -72,8 +72,8 @@ def _networks_table(result: Overview, safe: Callable[[str], str]) -> Table:
     for row in result.rows:
         table.add_row(
             Text(safe(row.name), style="bold"),
-            safe(row.driver) or UNTOLD,
-            safe(row.scope) or UNTOLD,
+            safe(row.driver) or UNREPORTED,
+            safe(row.scope) or UNREPORTED,
             safe(_by_hosts(row, lambda presence: ", ".join(presence.subnets))) or "-",
             safe(_by_hosts(row, lambda presence: ", ".join(map(str, presence.vnis)))) or "-",
             ", ".join(row.flags) or "-",
@@ -94,7 +94,8 @@ def endpoints(row: Row) -> list[str]:
     """The number on each host, the highest first. Hosts with the same number are shown together."""
     counts = _grouped(row, lambda presence: -1 if presence.endpoints is None else presence.endpoints)
     parts = [
-        f"{UNTOLD if n < 0 else n} on {nodeset(hosts)}" for n, hosts in sorted(counts.items(), reverse=True)
+        f"{UNREPORTED if n < 0 else n} on {nodeset(hosts)}"
+        for n, hosts in sorted(counts.items(), reverse=True)
     ]
     if row.elsewhere:
         parts.append(f"{len(row.elsewhere)} elsewhere")

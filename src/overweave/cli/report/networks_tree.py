@@ -44,7 +44,7 @@ class _Drawing:
             if sandbox.key not in used:
                 self._sandbox(root, sandbox)
         if not self._host.networks and not self._host.sandboxes:
-            root.add(Text("nothing was told of"))
+            root.add(Text("nothing was reported"))
         return root
 
     def _network(self, root: Tree, tree: NetworkTree) -> None:

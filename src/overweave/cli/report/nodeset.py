@@ -17,9 +17,9 @@ def nodeset(names: Iterable[str]) -> str:
     # If one number has a leading zero, all numbers of its length are padded: 08, 09, 10.
     padded = {(a, b, len(n)) for a, n, b in parted if n.startswith("0") and len(n) > 1}
     groups: dict[tuple[str, str, int], list[int]] = {}
-    for before, number, behind in parted:
-        width = len(number) if (before, behind, len(number)) in padded else 0
-        numbers = groups.setdefault((before, behind, width if number else NONE), [])
+    for before, number, after in parted:
+        width = len(number) if (before, after, len(number)) in padded else 0
+        numbers = groups.setdefault((before, after, width if number else NONE), [])
         if number:
             numbers.append(int(number))
     return ", ".join(_folded(*key, numbers) for key, numbers in groups.items())
@@ -31,13 +31,13 @@ def _parted(name: str) -> tuple[str, str, str]:
     return (match[1], match[2], match[3]) if match else (name, "", "")
 
 
-def _folded(before: str, behind: str, width: int, numbers: list[int]) -> str:
+def _folded(before: str, after: str, width: int, numbers: list[int]) -> str:
     if width == NONE:
         return before
     ranges = [f"{a:0{width}}" + (f"-{b:0{width}}" if b > a else "") for a, b in _ranges(numbers)]
     if len(ranges) == 1 and "-" not in ranges[0]:
-        return f"{before}{ranges[0]}{behind}"
-    return f"{before}[{','.join(ranges)}]{behind}"
+        return f"{before}{ranges[0]}{after}"
+    return f"{before}[{','.join(ranges)}]{after}"
 
 
 def _ranges(numbers: Iterable[int]) -> Iterator[tuple[int, int]]:

@@ -23,5 +23,5 @@ def lines(missing: NotAsked) -> Iterator[RenderableType]:
 
 
 def data(missing: NotAsked) -> dict[str, Any]:
-    """The keys that every report of a look has besides its own."""
+    """The keys that every read-only report has besides its own."""
     return {"not_asked": [{"host": host, "why": why, "fix": fix} for host, why, fix in missing.lines()]}

@@ -20,7 +20,7 @@ from .data import VERSION
 
 def state(result: StoreState) -> dict[str, Any]:
     """``last_contact`` is in seconds. It is null if there was none, and for etcd, which does not report it;
-    for the leader it means nothing. ``host`` of a certificate is "" for the authority, and ``ends`` is null
+    for the leader it means nothing. ``host`` of a certificate is "" for the CA, and ``ends`` is null
     if no certificate works."""
     report_data = asdict(result)
     for certificate in report_data["certificates"]:

@@ -33,7 +33,7 @@ def state(result: StoreState) -> RenderableType:
     if result.engines:
         parts.append(_engines_table(result.engines, sessions=result.store == Store().title))
     if ends := sorted(
-        (certificate.ends, certificate.host or "the authority")
+        (certificate.ends, certificate.host or "the CA")
         for certificate in result.certificates
         if certificate.ends
     ):

@@ -53,7 +53,7 @@ network:
 # store:                      # docs/cluster-store/store.md
 #   kind: consul              # what all engines can have
 #   image: hashicorp/consul:1.15.4 # hosts without a registry: see `images`
-#   servers: 1                # 1 of 2 hosts carry one
+#   servers: 1                # 1 of 2 hosts run one
 #   backup: {every: daily, keep: 7} # made by each host with a server, by itself
 
 # swarm:                      # not used by a store; docs/swarm.md
