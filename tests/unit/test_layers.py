@@ -1,4 +1,4 @@
-"""Imports go one way: the rules 1 and 2 of the architecture, read off the source."""
+"""Imports go one way: the first three rules of the architecture, read off the source."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ LAYERS = (
     {"core"},
     {"inventory", "remote", "lab"},
     {"overlay"},
-    {"networks", "store", "swarm"},
+    {"networks"},
+    {"backends"},
     {"hosts"},
     {"cli"},
 )
@@ -36,7 +37,7 @@ EDGE = {
     "cryptography": ("remote/certificates", "remote/ssh/known_hosts"),
     "jinja2": ("core/render",),
     "rich": ("cli/",),
-    "msgpack": ("remote/gossip/", "store/backup/snapshot"),
+    "msgpack": ("remote/gossip/", "backends/cluster_store/backup/snapshot"),
 }
 """Third parties stay at the edge. `overlay/session` names Fabric's configuration, which it only hands on."""
 
@@ -94,3 +95,38 @@ def test_third_parties_stay_at_the_edge(module):
 def test_third_parties_are_all_known():
     found = {what for m in MODULES for ours, what in imports(m) if not ours} - set(sys.stdlib_module_names)
     assert found <= set(EDGE)
+
+
+BETWEEN_BACKENDS = ("backends/registry", "backends/choice", "hosts/migrate/")
+"""They choose a backend, or move a fleet from one to another."""
+WANTED = ("core/model", "inventory/")
+"""The inventory has keys for each backend, and the wanted state has their values."""
+QUESTIONS = {
+    "in_swarm": (*BETWEEN_BACKENDS, *WANTED, "backends/swarm/", "cli/store_secrets"),
+    # A session opens the connections to a store. One task rotates the certificates of either backend.
+    "has_store": (*WANTED, "backends/cluster_store/", "overlay/session"),
+    "in_etcd": (*BETWEEN_BACKENDS, *WANTED, "backends/cluster_store/", "overlay/session"),
+    "backend": (
+        *BETWEEN_BACKENDS,
+        *WANTED,
+        "backends/",
+        "overlay/backend",
+        "cli/fleet",
+        "cli/report/inventory",
+    ),
+}
+"""Attributes that tell which backend is in use, and who may read them."""
+
+
+@pytest.mark.parametrize("module", MODULES)
+def test_only_a_backend_knows_which_one_is_in_use(module):
+    nodes = ast.walk(ast.parse((SOURCE / f"{module}.py").read_text()))
+    asked = {node.attr for node in nodes if isinstance(node, ast.Attribute)} & QUESTIONS.keys()
+    assert [name for name in asked if not module.startswith(QUESTIONS[name])] == []
+
+
+@pytest.mark.parametrize("module", [m for m in MODULES if not m.startswith((*BETWEEN_BACKENDS, "cli/"))])
+def test_only_tasks_import_a_backend(module):
+    own = "/".join(module.split("/")[:2]) + "/"
+    theirs = [what for ours, what in imports(module) if ours and what.startswith("backends/")]
+    assert [what for what in theirs if not what.startswith(own)] == []

@@ -269,6 +269,11 @@ class Fleet:
     def in_swarm(self) -> bool:
         return self.backend == SWARM
 
+    @property
+    def has_store(self) -> bool:
+        """Until the hosts have been asked, ``auto`` counts as a store."""
+        return self.backend in (AUTO, *TITLES)
+
     @cached_property
     def managers(self) -> tuple[str, ...]:
         """The hosts whose engines are to be managers of the swarm; none without a swarm."""
@@ -292,7 +297,7 @@ class Fleet:
     @cached_property
     def servers(self) -> tuple[str, ...]:
         """The names of the hosts that have a server of the store."""
-        return () if self.store.external or self.in_swarm else tuple(host.name for host in self.store_hosts)
+        return tuple(h.name for h in self.store_hosts) if self.has_store and not self.store.external else ()
 
     @property
     def control_plane(self) -> tuple[str, ...]:
@@ -311,7 +316,7 @@ class Fleet:
         engines' token would cross the network in clear. etcd has no tokens, and identifies engines by their
         certificates."""
         return (
-            (self.store.in_etcd and not self.in_swarm)
+            (self.store.in_etcd and self.has_store)
             or len(self.servers) == 1
             or (self.store.tls and not self.store.external)
         )

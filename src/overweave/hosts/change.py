@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
-from overweave.core.errors import OverweaveError, refuse
+from overweave.core.errors import refuse
 from overweave.core.model import ALL_AT_ONCE
 from overweave.networks.declared.removal import carries_listed, departing
 from overweave.overlay import changes
 from overweave.overlay.backend import backend_of
+from overweave.overlay.converge import converge
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.leaving import WHY
 from overweave.overlay.proof.matrix import Matrix
@@ -54,19 +55,15 @@ def listed_networks(session: Session, live: Live, name: str) -> tuple[Stage, ...
 def until_gone(session: Session, plan: Plan, again: Callable[[], Plan], before: Before) -> tuple[Plan, Done]:
     """Carry out a plan, and then what is still left to do. Only the first plan is shown."""
     before(plan)
-    done, steps = Done(), Plan()
-    for _ in range(ROUNDS):
-        if not plan:
-            return steps, done
-        apply(plan, changes.world(session), done)
-        steps = Plan(steps.stages + plan.stages)
-        plan = again()
-    if plan:
-        raise OverweaveError(
-            "after the changes, traces of the host are left:\n"
-            + "\n".join(f"    {step.host}: {step} ({step.why})" for step in plan.steps),
-            hint="run the same command again; `fab doctor` shows what else is wrong",
-        )
+    done = Done()
+    steps = converge(
+        plan,
+        lambda one: apply(one, changes.world(session), done),
+        again,
+        rounds=ROUNDS,
+        left="the host has left traces",
+        hint="run the same command again; `fab doctor` shows what else is wrong",
+    )
     return steps, done
 
 

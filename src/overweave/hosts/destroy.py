@@ -13,7 +13,7 @@ from overweave.core.parallel import each
 from overweave.networks.declared.removal import carries_listed, removal, without_listed
 from overweave.overlay.backend import backend_of
 from overweave.overlay.changes import world
-from overweave.overlay.deploy import ROUNDS, still_different
+from overweave.overlay.converge import converge
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.occupied import in_use
 from overweave.overlay.outage import own_addresses
@@ -117,12 +117,5 @@ def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFac
 
 def tear_down(session: Session, plan: Plan, make: Callable[[Session, FleetFacts], Plan]) -> None:
     """Carry out a teardown, and look again until nothing is left: a stopped engine has to start first."""
-    left = plan
     backend_of(session.fleet).removal.begin_destroy(session)
-    for _ in range(ROUNDS):
-        if not left:
-            return
-        apply(left, world(session))
-        left = make(session, gather_overlay(session))
-    if left:
-        raise still_different(left)
+    converge(plan, lambda one: apply(one, world(session)), lambda: make(session, gather_overlay(session)))

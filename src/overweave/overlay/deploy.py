@@ -19,6 +19,7 @@ from overweave.remote.steps import Plan, ProvideImage
 
 from . import plan as overlay_plan
 from .backend import backend_of
+from .converge import converge
 from .gather import gather_facts
 from .gather_details import gather_details
 from .images import missing_archives
@@ -26,9 +27,6 @@ from .layers import folded
 from .plan import plan_deployment
 from .session import Session
 from .tunnel.relays import relays_of
-
-ROUNDS = 6
-"""The most plans in a row. One is enough if all engines run, else two."""
 
 
 @dataclass(frozen=True)
@@ -58,7 +56,7 @@ def deploy(
     """
     checked, facts = preflight(session, replace_network=replace_network)
     make = partial(make_deployment, session, replace_network=replace_network, batch=batch, about=about)
-    plan = first = make(facts, checked=checked)
+    plan = make(facts, checked=checked)
     surveyed, done = facts, Done()
     if not plan and noted(session, facts):
         return Deployment(plan, done, None, facts)
@@ -68,9 +66,7 @@ def deploy(
     from .changes import proven, world
     from .former_network import bring_back_anchors
 
-    for _ in range(ROUNDS):
-        if not plan:
-            break
+    def carry_out(plan: Plan) -> None:
         before(plan)
         try:
             applied = apply(plan, world(session))
@@ -80,12 +76,15 @@ def deploy(
         done.steps += applied.steps
         done.islands = done.islands or applied.islands
         session.fleet = backend_of(session.fleet).roles_after(session.fleet, plan)
+
+    def plan_again() -> Plan:
+        nonlocal facts
         facts = gather_facts(session)
         # Without the survey, the next plan would guess at endpoints that the first one has measured.
-        plan = make(replace(facts, survey=surveyed.survey, bottleneck=surveyed.bottleneck))
-    if plan:
-        raise still_different(plan)
-    return Deployment(first, done, proven(session, facts), facts)
+        return make(replace(facts, survey=surveyed.survey, bottleneck=surveyed.bottleneck))
+
+    converge(plan, carry_out, plan_again)
+    return Deployment(plan, done, proven(session, facts), facts)
 
 
 def preflight(session: Session, *, replace_network: bool = False) -> tuple[Preflight, FleetFacts]:
@@ -135,12 +134,3 @@ def make_deployment(
         if archive:
             verify(image, archive)
     return planned
-
-
-def still_different(left: Plan) -> OverweaveError:
-    """The error if a plan is not empty after the changes."""
-    return OverweaveError(
-        "after the changes the hosts still differ from what is wanted:\n"
-        + "\n".join(f"    {step.host}: {step} ({step.why})" for step in left.steps),
-        hint="run the same command again; if it stays so, see `journalctl -u docker` on the hosts",
-    )

@@ -160,7 +160,7 @@ class Session:
         where = f"at {store.place}, from" if store.external else "on"
 
         def reach() -> Stream:
-            if self.fleet.in_swarm:
+            if not self.fleet.has_store:
                 raise no_store()
             return host.stream(store.external or "127.0.0.1", store.port)
 
@@ -228,7 +228,7 @@ def connect(
 
 def refuse_without_consul(fleet: Fleet) -> None:
     """Raises `Refused` if `look` has found a fleet without a store in Consul."""
-    if fleet.in_swarm:
+    if not fleet.has_store:
         raise no_store()
     if fleet.store.in_etcd:
         raise _no_consul()

@@ -206,7 +206,7 @@ def test_what_stays_whatever_is_done_is_told(fleet):
     with pytest.raises(OverweaveError) as caught:
         forget(session, "host3", fleet.host("host3"), lambda plan: None)
     assert str(caught.value) == (
-        "after the changes, traces of the host are left:\n"
+        "after the changes the host has left traces:\n"
         f"    host1: remove the node host3 ({node}) from the swarm (the host is gone for good)\n"
         "  -> run the same command again; `fab doctor` shows what else is wrong"
     )

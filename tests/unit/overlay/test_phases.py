@@ -73,7 +73,7 @@ def test_the_first_line_of_each_phase_says_what_it_does(phases):
 
 @pytest.mark.parametrize(
     ("file", "phases"),
-    [("cluster_store/deploy.py", cluster_store.PHASES), ("swarm_mode/deploy.py", swarm.PHASES)],
+    [("cluster_store/deploy.py", cluster_store.PHASES), ("swarm/deploy.py", swarm.PHASES)],
 )
 def test_the_architecture_lists_the_phases_in_their_order(file, phases):
     page = (Path(__file__).parents[3] / "docs/contributing/architecture.md").read_text()

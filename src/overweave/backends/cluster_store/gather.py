@@ -69,7 +69,7 @@ def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
 def gather_for_store(session: Session) -> FleetFacts:
     """As `gather_facts`, for tasks that need a store of either kind. Raises `Refused` otherwise."""
     facts = gather_facts(session)
-    if session.fleet.in_swarm:
+    if not session.fleet.has_store:
         raise no_store()
     return facts
 

@@ -12,7 +12,8 @@ from overweave.core.errors import EngineError, OverweaveError, Refused, refuse
 from overweave.core.findings import Finding, refusals
 from overweave.core.model import CONSUL, SWARM, Fleet
 from overweave.core.parallel import each
-from overweave.overlay import changes, deploy
+from overweave.overlay import changes
+from overweave.overlay.converge import converge
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import gather_details
 from overweave.overlay.preflight.checks import findings
@@ -84,20 +85,26 @@ def carry_out(session: Session, migration: Migration, before: Callable[[Turn], N
 
     Raises `OverweaveError` if a proof fails: the hosts whose turn had not come are unchanged.
     """
-    matrix = None
-    turns = migration.turns
-    for _ in range(ROUNDS):
+    matrix, turns = None, migration.turns
+
+    def whole() -> Plan:
+        return Plan(tuple(stage for turn in turns for stage in turn.plan.stages))
+
+    def take_turns(_: Plan) -> None:
+        nonlocal matrix
         for turn in turns:
             before(turn)
             apply(turn.plan, changes.world(session))
             if turn.proves:
                 matrix = _proven(session, migration.to, turn)
-        if not turns:
-            break
+
+    def plan_again() -> Plan:
+        nonlocal turns
         site = gather_site(session)
         turns = to_store(site) if migration.to == CONSUL else _turns_to_swarm(site)
-    if turns:
-        raise deploy.still_different(Plan(tuple(s for turn in turns for s in turn.plan.stages)))
+        return whole()
+
+    converge(whole(), take_turns, plan_again, rounds=ROUNDS)
     if migration.to == CONSUL and migration.turns:
         noted.forget_proof(_among(session, SWARM, session.fleet.names))
     return matrix

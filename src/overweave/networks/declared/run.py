@@ -6,13 +6,14 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from overweave.core.declared_networks import ON_PARENT, WantedNetwork
-from overweave.core.errors import OverweaveError, Refused, UsageError, refuse
+from overweave.core.errors import Refused, UsageError, refuse
 from overweave.core.findings import Finding, Severity, refusals
 from overweave.core.model import Fleet
 from overweave.core.parallel import each
 from overweave.overlay import changes
 from overweave.overlay import validate as overlay_validate
 from overweave.overlay.backend import backend_of
+from overweave.overlay.converge import converge
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import Matrix
@@ -31,9 +32,6 @@ from .parents import Parents
 from .plan import Reconciliation, reconcile
 from .preflight import findings
 from .prove_macvlan import prove_wire
-
-ROUNDS = 3
-"""How often changes may be made until nothing differs any more."""
 
 
 @dataclass(frozen=True)
@@ -115,20 +113,15 @@ def apply_networks(session: Session, *, replaces: bool, before: Callable[[Reconc
         if finding.severity is Severity.WARNING:
             session.progress(finding.where, finding.line)
     before(reconciliation)
-    done, left = Done(), reconciliation.plan
-    for _ in range(ROUNDS):
-        if not left:
-            break
-        apply(left, changes.world(session), done)
+    done = Done()
+
+    def plan_again() -> Plan:
         again, _ = decide(session, gather(session), replaces=False)
         refuse(again.refused)
-        left = again.plan
-    if left:
-        raise OverweaveError(
-            "after the changes the networks still differ from what is wanted:\n"
-            + "\n".join(f"    {step.host}: {step} ({step.why})" for step in left.steps),
-            hint="run the same command again; if it stays so, see `journalctl -u docker` on the hosts",
-        )
+        return again.plan
+
+    left = "the networks still differ from what is wanted"
+    converge(reconciliation.plan, lambda one: apply(one, changes.world(session), done), plan_again, left=left)
     return Outcome(reconciliation, done, _proofs(session, reconciliation.plan))
 
 

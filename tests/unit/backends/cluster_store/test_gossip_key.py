@@ -13,7 +13,7 @@ from tests.golden.test_plans import deployed, with_servers
 from overweave.backends.cluster_store.gossip_key import gossip_key, refuse_part
 from overweave.core.errors import Refused
 from overweave.core.model import Batch
-from overweave.overlay.deploy import ROUNDS
+from overweave.overlay.converge import ROUNDS
 from overweave.overlay.plan import plan_deployment
 from overweave.remote.certificates import issued_by, new_authority, parse_certificate
 from overweave.remote.steps import GrantAccess, RestartEngine, RunContainer, WriteSecret
