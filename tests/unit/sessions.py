@@ -10,6 +10,7 @@ from tests.unit.remote.facts.answers import answers
 from tests.unit.remote.facts.test_unit import DOCKER_CE, SHOWN
 
 from overweave.core.command import Result
+from overweave.core.errors import ConnectionProblem
 from overweave.core.parallel import Cancel
 from overweave.inventory import load
 from overweave.overlay.session import IS_THERE, Session
@@ -65,6 +66,9 @@ class Answering:
             "--cluster-store=consul": "consul etcd\n",
         }
         return tuple(answers(queries, told))
+
+    def start(self, command):
+        raise ConnectionProblem("this host runs no programs", host=self.host.name)
 
     def _namespaces(self, looked, journal):
         mark = looked.words[4]
