@@ -415,49 +415,76 @@ def test_a_token_that_is_none_lets_nobody_in(swarm):
     assert parse_member(engine.info()) == Member()
 
 
+def settled(engine):
+    """The swarm, once it has a leader and all nodes use its CA. A manager that is starting gives errors."""
+    seen = []
+
+    def ready():
+        try:
+            seen[:] = [gather_nodes(engine)]
+        except EngineError as e:
+            if e.status not in (500, 503):
+                raise
+            return False
+        cluster, theirs = seen[0].cluster, {node.authority for node in seen[0].nodes.values()}
+        return seen[0].leader and not cluster.rotating and theirs == {cluster.authority}
+
+    wait_for(ready, 60, "a leader, and one CA on all nodes")
+    return seen[0]
+
+
+def change_cluster(engine, changes, **secrets):
+    """The manager itself changes the swarm now and then, which outdates the version that was just read."""
+
+    def changed():
+        now = gather_nodes(engine).cluster
+        try:
+            engine.change_cluster(now.version, now.spec | changes, **secrets)
+        except EngineError as e:
+            if "out of sequence" not in e.message:
+                raise
+            return False
+        return True
+
+    wait_for(changed, 30, "the change of the swarm")
+
+
 def test_a_manager_makes_tokens_and_its_authority_anew(swarm):
     engine, address = swarm
     engine.init_swarm(address, port=4789)
     assert "SWMTKN" not in f"{engine.cluster()}"
-    seen = gather_nodes(engine)
+    seen = settled(engine)
     assert seen.cluster.authority
-    assert not seen.cluster.rotating
-    assert {node.authority for node in seen.nodes.values()} == {seen.cluster.authority}
     old = [engine.join_token(manager=which) for which in (True, False)]
-    engine.change_cluster(seen.cluster.version, seen.cluster.spec, join_tokens=True)
+    change_cluster(engine, {}, join_tokens=True)
     assert not {*old} & {engine.join_token(manager=which) for which in (True, False)}
     with refused(500, "changing the swarm: rpc error: code = Unknown desc = update out of sequence"):
         engine.change_cluster(seen.cluster.version, seen.cluster.spec)
-    now = gather_nodes(engine).cluster
-    anew = {**now.spec, "CAConfig": {**now.spec["CAConfig"], "ForceRotate": 1}}
-    engine.change_cluster(now.version, anew)
+    change_cluster(engine, {"CAConfig": seen.cluster.spec["CAConfig"] | {"ForceRotate": 1}})
+    assert settled(engine).cluster.authority != seen.cluster.authority
 
-    def renewed():
-        found = gather_nodes(engine)
-        theirs = {node.authority for node in found.nodes.values()}
-        return not found.cluster.rotating and theirs == {found.cluster.authority}
+    def networks():
+        """Without docker_gwbridge, which the engine creates in its own time."""
+        return {n["Id"] for n in engine.networks() if n["Name"] != "docker_gwbridge"}
 
-    wait_for(renewed, 60, "another authority")
-    assert gather_nodes(engine).cluster.authority != seen.cluster.authority
-    now = gather_nodes(engine).cluster
-    assert not now.autolock
-    locking = {**now.spec, "EncryptionConfig": {"AutoLockManagers": True}}
-    engine.change_cluster(now.version, locking)
-    now = gather_nodes(engine).cluster
-    assert now.autolock
+    # Before autolock: after its end, the manager's key stays encrypted for a moment, and a restart needs it.
+    before = networks()
+    engine.take_over_swarm(address)
+    now = settled(engine)
+    assert list(now.nodes) == list(seen.nodes)
+    assert networks() == before
+
+    assert not now.cluster.autolock
+    change_cluster(engine, {"EncryptionConfig": {"AutoLockManagers": True}})
+    assert gather_nodes(engine).cluster.autolock
     key = engine.unlock_key()
     assert key.reveal().startswith("SWMKEY-1-")
-    engine.change_cluster(now.version, now.spec, unlock_key=True)
+    change_cluster(engine, {}, unlock_key=True)
     assert engine.unlock_key() not in (key, Secret(""))
     with refused(409, "unlocking the swarm: swarm is not locked"):
         engine.unlock_swarm(key)
-    now = gather_nodes(engine).cluster
-    engine.change_cluster(now.version, {**now.spec, "EncryptionConfig": {"AutoLockManagers": False}})
-    networks = {n["Id"] for n in engine.networks()}
-    engine.take_over_swarm(address)
-    wait_for(lambda: gather_nodes(engine).leader, 30, "its leader")
-    assert list(gather_nodes(engine).nodes) == list(seen.nodes)
-    assert {n["Id"] for n in engine.networks()} == networks
+    change_cluster(engine, {"EncryptionConfig": {"AutoLockManagers": False}})
+    assert not gather_nodes(engine).cluster.autolock
 
 
 def test_a_manager_tells_tokens_changes_nodes_and_removes_them(swarm):

@@ -146,9 +146,12 @@ def test_a_host_with_a_paused_container_is_taken_down(gone):
     host = lab.host("host1")
     # As the engine does it, which needs an image for that.
     group = "/sys/fs/cgroup/freezer/paused"
-    pause = f"mkdir {group} && {{ sleep 1000 > /dev/null 2>&1 & echo $! > {group}/cgroup.procs; }}"
-    result = host.run(("sh", "-c", f"{pause} && echo FROZEN > {group}/freezer.state"))
-    assert result.ok, result.stderr
+    start = f"mkdir {group} && {{ sleep 1000 > /dev/null 2>&1 & echo $! > {group}/cgroup.procs; }}"
+    # Two commands: a process that is frozen before it has closed its output keeps the first from ending.
+    for script in (start, f"echo FROZEN > {group}/freezer.state"):
+        result = host.run(("sh", "-c", script))
+        assert result.ok, result.stderr
+    wait_for(lambda: host.run(("cat", f"{group}/freezer.state")).stdout == "FROZEN\n", 30, "the pause")
     lab.down()
     assert footprint("t1") == before
 
