@@ -2,6 +2,118 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, TypeVar
+
+from overweave.core.findings import Severity
+from overweave.remote.steps import Plan, Step
+
+if TYPE_CHECKING:
+    from overweave.core.model import Fleet
+    from overweave.remote.facts.fleet import FleetFacts
+    from overweave.remote.facts.host import HostFacts
+    from overweave.remote.facts.live import Live
+
+    from .doctor.checks import Check as DoctorCheck
+    from .doctor.fault import Fault
+    from .doctor.places import Places
+    from .preflight.checks import Check
+    from .preflight.needed_ports import Need
+    from .session import Session
+
+C = TypeVar("C")
+Added = Mapping[C | None, Sequence[C]]
+"""A backend's checks, by the shared check that they follow, or by `FIRST`. Findings of one severity and layer
+are reported in the order of their checks."""
+FIRST = None
+
+
+def merged(shared: Iterable[C], added: Added[C]) -> list[C]:
+    """All checks in their order."""
+    checks = list(added.get(FIRST, ()))
+    for check in shared:
+        checks += (check, *added.get(check, ()))
+    return checks
+
+
+@dataclass(frozen=True)
+class Vnis:
+    """How a backend assigns VNIs.
+
+    - It counts up from ``first``, which is None if the next ones can't be predicted.
+    - ``planned`` has the networks that a first deployment creates, by their VNIs.
+    - ``other_port`` says how to move the overlay to another UDP port, if that is possible.
+    """
+
+    first: int | None = None
+    planned: Mapping[int, str] = field(default_factory=dict)
+    other_port: str = ""
+
 
 class Checks:
-    """The defaults add nothing."""
+    """The defaults add nothing. A backend imports its checks inside the methods: most runs need no doctor."""
+
+    same_host_name = (Severity.ERROR, "engines tell each other apart by host name")
+    """How severe it is that two hosts have one name, and why."""
+    harm_of_live_restore = ""
+    """Why live-restore deserves a warning, if it does."""
+    not_joined = "is not part of the overlay"
+    """Continues "the running engine …"."""
+    engines_register = False
+    """Whether the health gate waits until an engine that restarted has registered its address."""
+
+    def preflight(self) -> Added[Check]:
+        return {}
+
+    def doctor(self) -> Added[DoctorCheck]:
+        return {}
+
+    def standing(self) -> Sequence[Check]:
+        """Checks of preflight that doctor runs, too."""
+        return ()
+
+    def ports(self, facts: FleetFacts) -> Sequence[Need]:
+        """The ports of the control plane, besides the engines' gossip."""
+        return ()
+
+    def ports_of_servers(self, facts: FleetFacts) -> Mapping[str, Sequence[Need]]:
+        """The `ports` of each host that runs the control plane. Others have those needed ``everywhere``."""
+        return {}
+
+    def logs_pings(self, host: HostFacts) -> bool:
+        """Whether the backend's own programs there would log a plain ping of their ports as an attack."""
+        return False
+
+    def vnis(self, facts: FleetFacts) -> Vnis:
+        return Vnis()
+
+    def conditions(self, fleet: Fleet) -> frozenset[str]:
+        """The backend's conditions of templates/advisories.txt that hold for this fleet."""
+        return frozenset()
+
+    def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
+        """Engines of the overlay that are on none of the hosts given."""
+        return ()
+
+    def can_migrate(self, fleet: Fleet) -> bool:
+        """Whether to offer a migration when an upgraded engine no longer starts with the flags of a store."""
+        return True
+
+    def needs_boot_unit(self, host: HostFacts) -> bool:
+        """Whether a deployment has installed the unit that finishes a boot there."""
+        return False
+
+    def with_records(self, session: Session, live: Live) -> Live:
+        """Adds the control plane's records of networks and endpoints."""
+        return live
+
+    def reported_entries(self, live: Live, places: Places) -> Mapping[str, set[str]]:
+        """The addresses and MACs whose stale FDB and neighbour entries the backend reports, by host."""
+        return {}
+
+    def first_repair(
+        self, session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Sequence[Step]
+    ) -> Plan:
+        """What has to be repaired before anything else. ``done`` are the steps of earlier rounds."""
+        return Plan()

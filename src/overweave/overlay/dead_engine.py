@@ -5,13 +5,15 @@ from __future__ import annotations
 import re
 import shlex
 
-from overweave.backends.cluster_store.preflight.engine import after_an_upgrade
+from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.findings import Finding, error, warning
-from overweave.remote.facts.docker_unit import Unit
+from overweave.overlay.backend import backend_of
+from overweave.remote.facts.absent import Absent
+from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.journal import RAFT_DAMAGED, START_AGAIN, causes
+from overweave.remote.journal import DOCKER_20_10_AGAIN, OTHER_WAYS_OUT, RAFT_DAMAGED, START_AGAIN, causes
 
 
 def last_words(host: HostFacts) -> str:
@@ -30,6 +32,24 @@ def remedy(facts: FleetFacts, name: str, *, then: str = "`fab repair`") -> str:
     known = causes(line)
     first = known[0].remedy if known else "correct what that line names"
     return first if "systemctl start docker" in first else f"{first}; then `{START_AGAIN}`"
+
+
+def lacks_a_store(engine: Engine) -> bool:
+    return version(engine.version) >= FIRST_WITHOUT_A_STORE
+
+
+def after_an_upgrade(facts: FleetFacts, host: HostFacts) -> str:
+    """The ways out for an engine that has no cluster store but still gets the flags for one, and so does not
+    start. "" for any other engine."""
+    if not isinstance(host.engine, Engine) or isinstance(host.unit, Absent):
+        return ""
+    if not lacks_a_store(host.engine) or STORE_FLAG not in host.unit.drop_in:
+        return ""
+    engines = [other.engine for other in facts.hosts.values() if isinstance(other.engine, Engine)]
+    if not backend_of(facts.fleet).checks.can_migrate(facts.fleet) or all(map(lacks_a_store, engines)):
+        anew = "`fab destroy-overlay`, then `fab deploy-overlay --backend swarm`"
+        return f"{DOCKER_20_10_AGAIN}; if you can't, make the overlay anew in a swarm: {anew}"
+    return f"{DOCKER_20_10_AGAIN}; {OTHER_WAYS_OUT}"
 
 
 def _for_raft_log(facts: FleetFacts, host: HostFacts, then: str) -> str:

@@ -12,6 +12,7 @@ from overweave.core.parallel import each
 from overweave.core.protocols import Clock
 from overweave.core.waiting import wait_until
 from overweave.overlay.addresses import addresses
+from overweave.overlay.backend import backend_of
 from overweave.overlay.dead_engine import last_words
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import gather_machines
@@ -19,19 +20,12 @@ from overweave.overlay.layers import NO_RELAYS, Relays, loses_peers
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.relays import relays_of
 from overweave.remote.facts import live
-from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.records import Records
-from overweave.remote.facts.swarm import addresses as swarm_addresses
-from overweave.remote.facts.swarm import records as swarm_records
-from overweave.remote.facts.swarm.records import Own
 
 from .aliases import gather_aliases
 from .checks import faults
 from .fault import Checkup, Fault, folded
 from .lower_layers import dead_paths, of_hanging_hosts
-from .places import doubtful
 
 
 def examine(session: Session) -> tuple[Checkup, Live]:
@@ -90,9 +84,9 @@ def lasting(
 def gather_all(session: Session, *, quiet: bool = False) -> Live:
     """All facts about hosts, store, gossip and overlays. Hosts are asked in parallel."""
     facts = gather_facts(session)
+    backend = backend_of(session.fleet)
     if not quiet:
-        whose = "swarm" if session.fleet.in_swarm else "store"
-        session.progress("", f"looking at the containers, the rows and the {whose}'s records")
+        session.progress("", f"looking at the containers, the rows and the {backend.noun}'s records")
     hosts = each(
         session.fleet.names,
         lambda name: live.gather_overlay(
@@ -102,43 +96,7 @@ def gather_all(session: Session, *, quiet: bool = False) -> Live:
     ).all()
     advertise, _ = addresses(facts)
     chosen = {name: own_address.address for name, own_address in advertise.items()}
-    if session.fleet.in_swarm:
-        return _with_swarm_records(session, Live(facts, hosts, None, chosen))
-    live_facts = Live(facts, hosts, _read_records(session, facts), chosen)
-    doubts = doubtful(live_facts)
-    if not doubts:
-        return live_facts
-    inspected = each(
-        doubts, lambda name: live.inspect(session.hosts[name], sorted(doubts[name])), cancel=session.cancel
-    ).all()
-    more = {name: replace(hosts[name], inspected=endpoints) for name, endpoints in inspected.items()}
-    return replace(live_facts, hosts={**hosts, **more})
-
-
-def _with_swarm_records(session: Session, live: Live) -> Live:
-    """Adds what the swarm's engines know. It takes the place of a store's records."""
-
-    def of_host(name: str) -> Own:
-        host = live.facts.hosts[name]
-        return swarm_records.own(session.hosts[name].engine, host.engine, host.advertised)
-
-    running = [name for name, live_host in live.hosts.items() if live_host.attachments is not None]
-    by_host = each(running, of_host, cancel=session.cancel).all()
-    endpoints = tuple(endpoint for own in by_host.values() for endpoint in own.endpoints)
-    hosts = dict(live.hosts)
-    for name, own in by_host.items():
-        # These belong to no container, and are not stale.
-        engines_own = frozenset(endpoint.id for endpoint in own.endpoints)
-        hosts[name] = replace(hosts[name], inspected=engines_own, peers=own.peers)
-    manager = live.facts.manager(session.fleet.names)
-    assigned = swarm_addresses.assigned(session.hosts[manager].engine) if manager else {}
-    return replace(live, hosts=hosts, records=swarm_records.records(live.facts, endpoints), assigned=assigned)
-
-
-def _read_records(session: Session, facts: FleetFacts) -> Records | None:
-    if facts.store is None or not facts.store.leader:
-        return None
-    return store_records.parse_records(session.keys().tree(store_records.ROOT))
+    return backend.checks.with_records(session, Live(facts, hosts, None, chosen))
 
 
 def _needs_second_look(fault: Fault) -> bool:

@@ -20,9 +20,9 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network
 
-from overweave.backends.cluster_store.doctor.former_places import outdated
 from overweave.core.findings import error, note
 from overweave.core.ip import is_ipv6
+from overweave.overlay.backend import backend_of
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.namespaces import FOLDER, Link, Namespace, newest
 from overweave.remote.facts.store.records import Network
@@ -47,11 +47,7 @@ def rows(live: Live, places: Places) -> list[Fault]:
     # Rows to these hosts come with the gossip.
     missing = unseen(live.facts.views)
     is_mixed = len(set(map(is_ipv6, live.vteps.values()))) > 1
-    # `former_places` reports these, with a remedy.
-    former = {
-        host: {word for _, gone in outdated(live, places, host) for word in (gone.address, gone.mac)}
-        for host in live.facts.views
-    }
+    former = backend_of(live.fleet).checks.reported_entries(live, places)
     for network in live.records.networks.values() if live.records else ():
         by_subnet = _by_subnet(network, places)
         known = _maybe_in_use(network.id, places)

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 from typing import TypeVar
 
 from overweave.overlay.addresses import ENGINE_PORT
+from overweave.overlay.backend import backend_of
 from overweave.overlay.network import users_containers
 from overweave.remote.facts.before import REJOIN
 from overweave.remote.facts.engine import Engine
@@ -172,7 +173,7 @@ def _restarts(live: Live, steps: Sequence[RestartEngine]) -> list[Stage]:
         engine = live.facts.hosts[step.host].engine
         of_store = step.host in fleet.servers
         leader = (AwaitLeader(step.host, "Consul restarts with its engine"),) if of_store else ()
-        vtep = "" if fleet.in_swarm else live.vteps.get(step.host, "")
+        vtep = live.vteps.get(step.host, "") if backend_of(fleet).checks.engines_register else ""
         if vtep:
             gossiping = list(dict.fromkeys([*gossiping, step.host]))
         gate = PassGate(

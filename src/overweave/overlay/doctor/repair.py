@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 
-from overweave.backends.swarm.doctor.bring_back import plan_return
 from overweave.core.errors import Interrupted, OverweaveError, UsageError
+from overweave.overlay.backend import backend_of
 from overweave.overlay.gather import await_engines
 from overweave.overlay.proof.again import SWARM_SETTLE_SECONDS
 from overweave.overlay.session import Session
@@ -64,11 +64,9 @@ def _is_of_rows(stage: Stage) -> bool:
 def next_plan(
     session: Session, live: Live, checkup: Checkup, gone: Collection[str], done: Iterable[Step] = ()
 ) -> Plan:
-    """Hosts return to their swarm first: until then, all else on them looks broken."""
     done = tuple(done)
-    return plan_return(session, live.facts, checkup.faults, done) or plan_repair(
-        live, checkup.faults, gone, done
-    )
+    first = backend_of(live.fleet).checks.first_repair(session, live.facts, checkup.faults, done)
+    return first or plan_repair(live, checkup.faults, gone, done)
 
 
 def repair(

@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-from overweave.backends.cluster_store.preflight import docker_config
-from overweave.backends.swarm.preflight import swarm, swarm_nodes
 from overweave.core.findings import Severity
+from overweave.overlay.backend import backend_of
 from overweave.overlay.layers import Layer, layer_of
 from overweave.overlay.preflight import (
     addresses,
     advisories,
-    covered,
     exposed,
     firewall,
     foreign_vxlan,
     identity,
     kernel,
-    path_quality,
     resources,
     routes,
     tunnel,
@@ -48,14 +45,6 @@ OF_ALL: tuple[Check, ...] = (
     resources.disks,
     resources.clocks,
 )
-OF_A_STORE: tuple[Check, ...] = (docker_config.configurations,)
-OF_A_SWARM: tuple[Check, ...] = (
-    swarm.engine_support,
-    swarm.new_settings,
-    swarm_nodes.known_by,
-    path_quality.room_for_ipv6,
-    covered.by_overlays,
-)
 TOLD = frozenset({"engine.installed"})
 """Doctor has checks of its own for these."""
 SHOWN = frozenset({"firewall.rules", "tunnel.mtu"})
@@ -66,7 +55,7 @@ GATHERED_ONCE = (Layer.ROUTE, Layer.FIREWALL)
 
 def preflight_findings(live: Live, places: Places) -> list[Fault]:
     """Leaves out notes that matter only before a deployment."""
-    checks = (*OF_ALL, *(OF_A_SWARM if live.fleet.in_swarm else OF_A_STORE))
+    checks = (*OF_ALL, *backend_of(live.fleet).checks.standing())
     return [
         Fault(finding, moment=0 if layer_of(finding.check) in GATHERED_ONCE else MOMENT)
         for check in checks

@@ -12,6 +12,7 @@ from overweave.core.findings import Finding, Severity
 from overweave.core.model import ENCRYPTED, VXLAN_PORT
 from overweave.core.render import script
 from overweave.overlay.addresses import vxlan_port
+from overweave.overlay.backend import backend_of
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.firewall.remedy import OF_FIREWALLD
@@ -24,7 +25,7 @@ LATEST = (sys.maxsize,)
 @dataclass(frozen=True)
 class Advisory:
     """``versions`` are ranges: the first that has it, and the first without. It does harm only ``where`` all
-    of some `CONDITIONS` hold. ``seen`` continues "Docker 1.2.3 …"."""
+    of some conditions hold: `CONDITIONS`, or the backend's. ``seen`` continues "Docker 1.2.3 …"."""
 
     versions: tuple[tuple[Version, Version], ...]
     where: frozenset[str]
@@ -42,7 +43,8 @@ class Advisory:
 
     def harms(self, facts: FleetFacts, host: str, given: str = "") -> bool:
         """``given`` is a condition that is taken to hold."""
-        return all(CONDITIONS[condition](facts, host, self) for condition in self.where - {given})
+        left = self.where - {given} - backend_of(facts.fleet).checks.conditions(facts.fleet)
+        return all(name in CONDITIONS and CONDITIONS[name](facts, host, self) for name in left)
 
     def finding(self, engine: str, host: str = "") -> Finding:
         check = "engine.encryption" if ENCRYPTED in self.where else "engine.advisory"
@@ -63,9 +65,6 @@ def _under_firewalld(facts: FleetFacts, host: str, advisory: Advisory) -> bool:
 
 
 CONDITIONS: Mapping[str, Callable[[FleetFacts, str, Advisory], bool]] = {
-    "swarm": lambda facts, *_: facts.fleet.in_swarm,
-    "store": lambda facts, *_: not facts.fleet.in_swarm,
-    ENCRYPTED: lambda facts, *_: facts.fleet.in_swarm and ENCRYPTED in facts.fleet.network.options,
     "mixed": _beside_others,
     "port": lambda facts, *_: vxlan_port(facts) != VXLAN_PORT,
     "firewalld": _under_firewalld,

@@ -1,20 +1,13 @@
-"""All checks. To add one, write a function and name it here."""
+"""The checks of every backend. To add one, write a function and name it here."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-from overweave.backends.cluster_store.preflight import (
-    docker_config,
-    engine,
-    external_store,
-    store,
-    store_program,
-    store_records,
-)
-from overweave.backends.swarm.preflight import swarm, swarm_nodes
 from overweave.core.findings import Finding
 from overweave.overlay import dead_engine
+from overweave.overlay.backend import backend_of
+from overweave.overlay.backend_checks import merged
 from overweave.overlay.layers import rank
 from overweave.remote.facts.fleet import FleetFacts
 
@@ -54,20 +47,9 @@ CHECKS: tuple[Check, ...] = (
     tunnel_move.whole_fleet,
     tunnel_move.hosts,
     tunnel_move.split_packets,
-    engine.store_support,
-    docker_config.configurations,
     addresses.subnets,
     covered.gateway_bridges,
-    covered.pools,
-    store.kinds,
-    store.elsewhere,
-    store.ways_to_ports,
-    external_store.ours,
-    external_store.reached,
-    store_records.records,
     identity.host_names,
-    store.place,
-    store_program.programs,
     addresses.nat,
     routes.findings,
     addresses.resolvers,
@@ -89,8 +71,6 @@ CHECKS: tuple[Check, ...] = (
     firewall.flavours,
     firewall.engine_chains,
     exposed.ports,
-    store.servers,
-    store.ports,
     resources.disks,
     resources.clocks,
     resources.own_names,
@@ -107,37 +87,9 @@ CHECKS: tuple[Check, ...] = (
 )
 
 
-OF_A_STORE = frozenset(
-    {
-        engine.store_support,
-        docker_config.configurations,
-        store.kinds,
-        store.elsewhere,
-        store.ways_to_ports,
-        external_store.ours,
-        external_store.reached,
-        store_records.records,
-        store.place,
-        store_program.programs,
-        store.servers,
-        store.ports,
-    }
-)
-"""A swarm has no use for these checks: it needs no change of an engine's configuration."""
-OF_A_SWARM: tuple[Check, ...] = (
-    swarm.engine_support,
-    swarm.new_settings,
-    swarm.membership,
-    swarm.network_name,
-    swarm_nodes.known_by,
-    swarm_nodes.availability,
-    path_quality.room_for_ipv6,
-)
-
-
 def findings(facts: FleetFacts, *, replace_network: bool = False) -> list[Finding]:
     """All findings, the most severe first, then from the lowest layer up."""
-    chosen = (*OF_A_SWARM, *(c for c in CHECKS if c not in OF_A_STORE)) if facts.fleet.in_swarm else CHECKS
+    chosen = merged(CHECKS, backend_of(facts.fleet).checks.preflight())
     checks = (*chosen, network.in_use if replace_network else network.attributes)
     all_findings = [finding for check in checks for finding in check(facts)]
     return sorted(all_findings, key=rank)

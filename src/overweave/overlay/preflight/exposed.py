@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address
 
-from overweave.backends.swarm.endpoints import control_addresses
 from overweave.core.findings import Finding, warning
 from overweave.overlay.addresses import Advertise, addresses
+from overweave.overlay.backend import backend_of
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import ipv4
@@ -32,7 +32,7 @@ def ports(facts: FleetFacts) -> list[Finding]:
     """
     if facts.fleet.tunnel:
         return _open_beside_tunnel(facts)
-    control, needs = control_addresses(facts), needs_by_host(facts)
+    control, needs = backend_of(facts.fleet).control_addresses(facts), needs_by_host(facts)
     of_hosts = {name: set(_exposed(facts, name, control, needs[name])) for name in facts.machines}
     exposed = {name: found for name, found in of_hosts.items() if found}
     if not exposed:
@@ -79,7 +79,11 @@ def _exposed(
 
 def _fix(facts: FleetFacts, open_ports: Sequence[Port], hosts: Iterable[str]) -> str:
     """The commands that let only the fleet in, each with the hosts whose firewall it fits."""
-    own = [a.address for plane in (addresses(facts)[0], control_addresses(facts)) for a in plane.values()]
+    own = [
+        a.address
+        for plane in (addresses(facts)[0], backend_of(facts.fleet).control_addresses(facts))
+        for a in plane.values()
+    ]
     others = [node.address for node in facts.swarm.nodes.values()] if facts.swarm else []
     fleet = listed([IPv4Address(address) for address in (*own, *others) if ipv4(address)])
     ports = [(port.protocol, port.number) for port in open_ports]

@@ -8,10 +8,10 @@ from functools import reduce
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from operator import or_
 
-from overweave.backends.swarm.endpoints import control_addresses, routers
 from overweave.core.findings import Finding, Outage, Severity, note, warning
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import Advertise, addresses
+from overweave.overlay.backend import backend_of
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -84,8 +84,10 @@ class _Plane:
 
 def _planes(facts: FleetFacts) -> list[_Plane]:
     """Two if VXLAN has addresses of its own."""
-    data = (addresses(facts)[0], routers(facts))
-    control, frames = (control_addresses(facts), routers(facts, control=True)), of_vxlan(facts)
+    backend = backend_of(facts.fleet)
+    data = (addresses(facts)[0], backend.routers(facts))
+    control = (backend.control_addresses(facts), backend.routers(facts, control=True))
+    frames = of_vxlan(facts)
     vital = {name: [n.port for n in needs if n.vital] for name, needs in needs_by_host(facts).items()}
     if data == control:
         return [_Plane(*data, {name: [frames, *ports] for name, ports in vital.items()})]

@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import VNIS_OPTION
 from overweave.overlay.addresses import vxlan_port
+from overweave.overlay.backend import backend_of
+from overweave.overlay.backend_checks import Vnis
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.vxlan_devices import VxlanDevice
 
-FIRST_OF_SWARM, FIRST_OF_STORE = 4096, 256
-"""Engines count their VNIs up from these."""
 SOON = 100
 """A VNI that is further than this above the highest one in use is no concern yet."""
 FILE_EXISTS = "error creating vxlan interface: file exists"
@@ -29,7 +29,7 @@ def ports(facts: FleetFacts) -> list[Finding]:
             "pairs.vxlan-port",
             f"UDP {device.port} is taken by {device.name}, a {device.mode} VXLAN device",
             matters="the engine's devices can't share a port with it, and fail with `address already in use`",
-            fix=_other_port(facts) or f"give {device.name} another port in the program that made it",
+            fix=_vnis(facts).other_port or f"give {device.name} another port in the program that made it",
             host=host,
         )
         for host, device in _on_our_port(facts)
@@ -43,7 +43,7 @@ def vnis(facts: FleetFacts) -> list[Finding]:
     devices = [(host, device) for host, device in _on_our_port(facts) if not device.mode]
     if not devices:
         return []
-    in_use, planned = networks_by_vni(facts), _planned(facts)
+    in_use, planned = networks_by_vni(facts), _vnis(facts).planned
     findings = []
     for host, device in devices:
         if name := in_use.get(device.vni) or planned.get(device.vni):
@@ -63,11 +63,9 @@ def vnis(facts: FleetFacts) -> list[Finding]:
 def next_vnis(facts: FleetFacts) -> list[Finding]:
     """Devices with a VNI that one of the next networks would get."""
     devices = [(host, device) for host, device in _on_our_port(facts) if not device.mode]
-    if not devices or (facts.store and not facts.fleet.in_swarm):
-        # Engines don't show the VNIs that a store has given out.
+    if not devices or (first := _vnis(facts).first) is None:
         return []
-    taken = {*networks_by_vni(facts), *_planned(facts)}
-    first = FIRST_OF_SWARM if facts.fleet.in_swarm else FIRST_OF_STORE
+    taken = {*networks_by_vni(facts), *_vnis(facts).planned}
     return [
         warning(
             "vxlan.foreign",
@@ -95,7 +93,7 @@ def networks_by_vni(facts: FleetFacts) -> dict[int, str]:
 def remedy(facts: FleetFacts, device: str) -> str:
     """What to do about a device that has the VNI of a network."""
     theirs = f"give {device} another VNI or port in the program that made it"
-    return f"{ours}; or {theirs}" if (ours := _other_port(facts)) else theirs
+    return f"{ours}; or {theirs}" if (ours := _vnis(facts).other_port) else theirs
 
 
 def _on_our_port(facts: FleetFacts) -> Iterator[tuple[str, VxlanDevice]]:
@@ -104,31 +102,12 @@ def _on_our_port(facts: FleetFacts) -> Iterator[tuple[str, VxlanDevice]]:
         yield from ((host, device) for device in machine.vxlans if device.port == port)
 
 
-def _is_new_swarm(facts: FleetFacts) -> bool:
-    engines = (host.engine for host in facts.hosts.values() if isinstance(host.engine, Engine))
-    return facts.fleet.in_swarm and not any(engine.member.there for engine in engines)
-
-
-def _planned(facts: FleetFacts) -> dict[int, str]:
-    """The networks that a first deployment creates, by their VNIs."""
-    name = facts.fleet.network.name
-    if _is_new_swarm(facts):
-        return {FIRST_OF_SWARM: "ingress", FIRST_OF_SWARM + 1: name}
-    is_new_store = not (facts.fleet.in_swarm or facts.store or facts.fleet.store.external)
-    return {FIRST_OF_STORE: name} if is_new_store else {}
-
-
-def _other_port(facts: FleetFacts) -> str:
-    """Empty if the overlay's port can't be chosen: a swarm keeps its own, and a store has only one."""
-    if not _is_new_swarm(facts):
-        return ""
-    used = {device.port for machine in facts.machines.values() for device in machine.vxlans}
-    free = next(port for port in range(4790, 49152) if port not in used)
-    return f"give the swarm another port: `swarm: {{port: {free}}}` in the inventory"
-
-
 def _allocator(facts: FleetFacts) -> str:
-    return "a swarm" if facts.fleet.in_swarm else "a store"
+    return f"a {backend_of(facts.fleet).noun}"
+
+
+def _vnis(facts: FleetFacts) -> Vnis:
+    return backend_of(facts.fleet).checks.vnis(facts)
 
 
 def _describe(device: VxlanDevice) -> str:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from overweave.core.findings import Finding, error, note, warning
+from overweave.core.findings import Finding, warning
+from overweave.overlay.backend import backend_of
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 
@@ -14,15 +15,13 @@ def host_names(facts: FleetFacts) -> list[Finding]:
     by_name: dict[str, list[str]] = {}
     for name in fleet.names:
         by_name.setdefault(facts.hosts[name].identity.hostname, []).append(name)
-    # A swarm tells its nodes apart by id.
-    make = note if fleet.in_swarm else error
+    severity, matters = backend_of(fleet).checks.same_host_name
     return [
-        make(
+        Finding(
             "identity.host-name",
+            severity,
             f"{' and '.join(names)} {'both' if len(names) == 2 else 'all'} have the host name '{hostname}'",
-            matters="`docker node` knows them by their ids alone"
-            if fleet.in_swarm
-            else "engines tell each other apart by host name",
+            matters=matters,
             fix="give each its own name: `hostnamectl set-hostname NAME` (docker/classicswarm#1573)",
         )
         for hostname, names in by_name.items()

@@ -9,9 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from overweave.backends.swarm.endpoints import routers
-from overweave.backends.swarm.nodes import member_of
 from overweave.core.findings import Finding, error, warning
+from overweave.overlay.backend import backend_of
 from overweave.overlay.flows import owners
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.routing import MAIN, NO_ROUTE, Detour, Routing, Traffic
@@ -37,7 +36,7 @@ def findings(facts: FleetFacts, red: Collection[tuple[str, str]] = ()) -> list[F
     routings = {name: machine.routing for name, machine in facts.machines.items() if machine.routing.detours}
     if not routings:
         return []
-    names, behind_routers = owners(facts), routers(facts)
+    names, behind_routers = owners(facts), backend_of(facts.fleet).routers(facts)
     paths = facts.pairs.paths if facts.pairs else {}
     lost = {*red, *(pair for pair, path in paths.items() if path.vxlan and not path.vxlan.arrived)}
     found = []
@@ -188,7 +187,7 @@ def _for_each(addresses: Sequence[str], command: str) -> str:
 def _other_address(facts: FleetFacts, host: str, detour: Detour) -> str:
     """Offers the interface that has the peers as neighbours, unless a VPN or a swarm decides the address."""
     flow, taken = detour.flow, detour.taken
-    is_fixed = facts.fleet.tunnel or member_of(facts.hosts[host]).active
+    is_fixed = facts.fleet.tunnel or facts.hosts[host].member.active
     in_vpn = {flow.interface, taken.interface} & facts.machines[host].routing.tunnels
     if is_fixed or in_vpn or taken.gateway or taken.source in ("", flow.source):
         return ""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from overweave.core.findings import Finding, note, warning
 from overweave.core.model import Fleet
 from overweave.core.printable import one_line
+from overweave.overlay.backend import backend_of
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -30,13 +31,12 @@ def _engine_condition(fleet: Fleet, host: HostFacts) -> list[Finding]:
     if not isinstance(engine, Engine):
         return []
     findings = []
-    if LIVE_RESTORE.is_on(host) and not fleet.in_swarm:
+    if LIVE_RESTORE.is_on(host) and (harm := backend_of(fleet).checks.harm_of_live_restore):
         findings.append(
             warning(
                 "engine.live-restore",
                 "live-restore is on",
-                matters="if the engine restarts while the store is away, it deletes the records of its "
-                "containers' endpoints: they run on, cut off",
+                matters=harm,
                 fix=LIVE_RESTORE.turning_off(host),
                 host=host.name,
             )

@@ -6,6 +6,7 @@ from overweave.core.engine_versions import version
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.model import WIREGUARD_OVERHEAD
 from overweave.overlay.addresses import underlay_addresses
+from overweave.overlay.backend import backend_of
 from overweave.overlay.tunnel.move import is_outside
 from overweave.overlay.tunnel.mtu import WIREGUARD_OVERHEAD_IPV4, largest_inner_packet
 from overweave.remote.facts.engine import Engine
@@ -14,16 +15,6 @@ from overweave.remote.steps import some
 
 FIRST_WITH_RULES_BY_PORT = (4, 17)
 ANEW = "run `fab destroy-overlay`, then `fab deploy-overlay --encrypt`"
-
-
-def unnamed(facts: FleetFacts) -> list[str]:
-    """Engines of the overlay that are on none of the hosts given."""
-    if facts.fleet.in_swarm:
-        own = {facts.node_id(name) for name in facts.fleet.names}
-        nodes = facts.swarm.nodes.values() if facts.swarm else ()
-        return sorted(node.name or node.id for node in nodes if node.id not in own)
-    own = {str(a.ip) for host in facts.hosts.values() for i in host.interfaces.all for a in i.addresses}
-    return sorted({node.rpartition(":")[0] for node in facts.store.nodes} - own) if facts.store else []
 
 
 def whole_fleet(facts: FleetFacts) -> list[Finding]:
@@ -40,10 +31,11 @@ def whole_fleet(facts: FleetFacts) -> list[Finding]:
         for name in facts.fleet.names
         if name not in facts.fleet.tunnel.keeping
     ]
-    if others := unnamed(facts):
+    backend = backend_of(facts.fleet)
+    if others := backend.checks.unnamed_engines(facts):
         findings.append(
             error(
-                "tunnel.swarm" if facts.fleet.in_swarm else "tunnel.store",
+                f"tunnel.{backend.noun}",
                 f"the overlay has more hosts than were named: {some(others)}",
                 matters="they would be cut off when its ports are closed",
                 fix="name all of them; `fab remove-host NAME --dead` removes one that is gone",

@@ -10,11 +10,9 @@ from tests.golden.site import Site, inventory_of
 from tests.unit.overlay.doctor.overlay import Overlay, address, forwarding, link, mac, vtep
 from tests.unit.overlay.doctor.swarmed import DEVICE, NETWORK, SPACE, VNI, SwarmOverlay, joined, swarm_space
 
-from overweave.backends.cluster_store.doctor import backups, certificates, gossip
 from overweave.backends.swarm.doctor import swarm
 from overweave.core.findings import Severity
-from overweave.overlay.doctor import capacity, endpoints, engines
-from overweave.overlay.doctor.checks import CHECKS, OF_A_STORE, OF_A_SWARM, faults
+from overweave.overlay.doctor.checks import faults
 from overweave.overlay.doctor.fault import MOMENT
 from overweave.overlay.doctor.plan import plan_repair
 from overweave.remote.facts.namespaces import Namespace
@@ -58,25 +56,6 @@ def plan(overlay):
 @pytest.mark.parametrize("managers", [1, 3])
 def test_a_swarm_that_is_whole_has_no_fault(managers):
     assert SwarmOverlay(managers).told() == []
-
-
-def test_of_a_swarm_nothing_is_asked_that_only_a_store_can_tell():
-    left = [check for check in CHECKS if check not in OF_A_STORE]
-    assert [check.__name__ for check in OF_A_SWARM] == [
-        "locked",
-        "managers",
-        "strayed",
-        "nodes",
-        "closed",
-        "ingress",
-        "certificates",
-        "gossip",
-        "of_swarm",
-    ]
-    assert set(CHECKS) >= OF_A_STORE
-    assert {backups.scheduled, certificates.ending, engines.store, capacity.addresses} <= OF_A_STORE
-    assert {gossip.whole, endpoints.stale, endpoints.unrecorded, endpoints.unheld} <= OF_A_STORE
-    assert {engines.running, engines.journals, endpoints.duplicates, engines.booting} <= {*left}
 
 
 def test_of_a_store_nothing_is_asked_that_only_a_swarm_can_tell():

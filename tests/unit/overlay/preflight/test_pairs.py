@@ -10,6 +10,7 @@ from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import deployed
 from tests.unit.overlay.preflight.test_machines import CLEAN, tables
 
+from overweave.backends.cluster_store.preflight import ports
 from overweave.core.findings import Severity
 from overweave.core.model import SPEC_LABEL
 from overweave.overlay.preflight import checks as everything
@@ -26,7 +27,7 @@ SPARE = Port("tcp", 8300)
 GOOD = Travel(10, 10, 1500, 0.2)
 INSIDE = Travel(10, 10, 1450, 0.3)
 MODULES = {module.__name__ for module in (taken_ports, paths, path_quality)}
-CHECKS = [check for check in everything.CHECKS if check.__module__ in MODULES]
+CHECKS = [ports.of_another_store, *(check for check in everything.CHECKS if check.__module__ in MODULES)]
 
 
 class Wire:

@@ -4,21 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from overweave.backends.cluster_store.preflight.engine import missing
 from overweave.core.engine_versions import version
 from overweave.core.findings import Finding, error
 from overweave.core.model import VXLAN_PORT
 from overweave.core.names import SWARM_NAMES, fits_swarm
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import vxlan_port
+from overweave.overlay.preflight.engine import how_to_leave, missing
 from overweave.overlay.preflight.engine_settings import forbidding_swarm
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import ERROR, LOCKED, Member
-
-from .swarm_nodes import how_to_leave
 
 ATTACHABLE = (1, 13)
 WITH_POOL, WITH_PORT = (18, 9), (19, 3)

@@ -210,16 +210,3 @@ def _joining_anew(facts: FleetFacts, name: str, address: str) -> str:
         "the only manager, and nodes look for it there (docker/for-linux#523). "
         f"Then {replace} moves it to its new one"
     )
-
-
-def how_to_leave(host: HostFacts) -> str:
-    """How to take an engine out of its swarm by hand, and what that costs: Docker lets a manager go by force
-    alone."""
-    member = host.engine.member if isinstance(host.engine, Engine) else None
-    kept = host.node_certificate
-    if (member and member.manager) or (kept and kept.manager):
-        return (
-            "if nobody needs that swarm, `docker swarm leave --force` there. It is a manager: the last one "
-            "takes all services, networks, secrets and configs with it"
-        )
-    return "if nobody needs that swarm, `docker swarm leave` there"
