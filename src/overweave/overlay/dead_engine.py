@@ -39,7 +39,7 @@ def lacks_a_store(engine: Engine) -> bool:
 
 
 def after_an_upgrade(facts: FleetFacts, host: HostFacts) -> str:
-    """The ways out for an engine that has no cluster store but still gets the flags for one, and so does not
+    """The remedy for an engine that has no cluster store but still gets the flags for one, and so does not
     start. "" for any other engine."""
     if not isinstance(host.engine, Engine) or isinstance(host.unit, Absent):
         return ""

@@ -1,4 +1,4 @@
-"""`fab doctor`: look at a network in use, and report what is wrong."""
+"""`fab doctor`: examine a network in use, and report what is wrong."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ from .lower_layers import dead_paths, of_hanging_hosts
 def examine(session: Session) -> tuple[Checkup, Live]:
     """Everything that is wrong, and the facts that show it. Changes nothing.
 
-    What looks wrong is looked at again for as long as its `Fault.moment`, and reported only if it was wrong
+    What looks wrong is checked again for as long as its `Fault.moment`, and reported only if it was wrong
     every time.
     """
     started = session.clock.monotonic()
     live = gather_all(session)
-    # Kernels, firewalls, disks and aliases don't change from one look to the next.
+    # Kernels, firewalls, disks and aliases don't change from one pass to the next.
     machines, aliases = gather_machines(session, live.facts), gather_aliases(session, live)
     live = replace(live, facts=replace(live.facts, machines=machines), aliases=aliases)
 
@@ -46,10 +46,10 @@ def examine(session: Session) -> tuple[Checkup, Live]:
         live = replace(live, facts=replace(live.facts, machines=machines), aliases=aliases)
         return faults(live)
 
-    first_look, relays = faults(live), relays_of(live.facts)
-    if any(fault.moment and _needs_second_look(fault) for fault in folded(first_look, relays)):
+    first_pass, relays = faults(live), relays_of(live.facts)
+    if any(fault.moment and _needs_recheck(fault) for fault in folded(first_pass, relays)):
         session.progress("", "something looks wrong: look again")
-    found = lasting(first_look, again, session.clock, relays)
+    found = lasting(first_pass, again, session.clock, relays)
     more = of_hanging_hosts(session, live.facts, besides=(fault.finding for fault in found))
     found = folded((*found, *map(Fault, more)), relays)
     if any(loses_peers(fault.finding) for fault in found):
@@ -60,9 +60,9 @@ def examine(session: Session) -> tuple[Checkup, Live]:
 def lasting(
     latest: Sequence[Fault], again: Callable[[], Sequence[Fault]], clock: Clock, relays: Relays = NO_RELAYS
 ) -> tuple[Fault, ...]:
-    """The faults that every look finds for as long as their `Fault.moment`. Nobody waits for an effect while
+    """The faults that every pass finds for as long as their `Fault.moment`. Nobody waits for an effect while
     its cause lasts."""
-    suspects = {fault.key for fault in latest if _needs_second_look(fault)}
+    suspects = {fault.key for fault in latest if _needs_recheck(fault)}
     started, longest = clock.monotonic(), max((fault.moment for fault in latest), default=0)
 
     def moment() -> float:
@@ -78,7 +78,7 @@ def lasting(
     if moment():
         with contextlib.suppress(DeadlineExceeded):
             wait_until(settled, what="", seconds=longest, clock=clock, interval=0.3)
-    return tuple(fault for fault in latest if fault.key in suspects or not _needs_second_look(fault))
+    return tuple(fault for fault in latest if fault.key in suspects or not _needs_recheck(fault))
 
 
 def gather_all(session: Session, *, quiet: bool = False) -> Live:
@@ -99,6 +99,6 @@ def gather_all(session: Session, *, quiet: bool = False) -> Live:
     return backend.checks.with_records(session, Live(facts, hosts, None, chosen))
 
 
-def _needs_second_look(fault: Fault) -> bool:
-    """Whether to look a second time. What breaks nothing and has no remedy does not change in a moment."""
+def _needs_recheck(fault: Fault) -> bool:
+    """Whether to check a second time. What breaks nothing and has no remedy does not change in a moment."""
     return bool(fault.remedies) or fault.finding.severity is Severity.ERROR

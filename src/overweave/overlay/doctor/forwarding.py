@@ -1,17 +1,17 @@
-"""The rows that lead to containers on other hosts: half missing, leading to the wrong host, or left over.
+"""The FDB and neighbour entries for containers on other hosts: half missing, wrong, or stale.
 
-Measured on engines of 20.10. An engine writes two rows for a container, a neighbour row and a forwarding row.
-It does so when the container joins, or else when the first packet to it finds no neighbour. So an address
-without any row is no fault while the gossip is whole. But an engine that was not in the gossip yet when a
-container of its own joined, as after a boot, never announces where that container is. Nobody can see that
-from outside, so missing rows are a note, and `repair` writes them.
+Measured on engines of 20.10. An engine writes a neighbour entry and an FDB entry for a container. It does so
+when the container joins, or else when the first packet to it finds no neighbour. So an address without any
+entry is no fault while the gossip is whole. But an engine that was not in the gossip yet when a container of
+its own joined, as after a boot, never announces where that container is. Nobody can see that from outside, so
+missing entries are a note, and `repair` writes them.
 
-An address that has only a neighbour row is dead for ever, because then the engine asks nobody.
+An address that has only a neighbour entry is dead for ever, because then the engine asks nobody.
 
-Rows that were written at the first packet stay when the container goes, since the engine keeps them in
-another list: see `former_places`. If its journal does not show that list, doctor reports the rows and leaves
-them alone: if somebody deletes them, the engine's entry stays, and for the next container on the host that
-they lead to, which they would have reached, the engine writes only the neighbour row.
+Entries that were written at the first packet stay when the container goes, since the engine keeps them in
+another list: see `Checks.reported_entries`. If its journal does not show that list, doctor reports the
+kernel's entries and leaves them alone: if somebody deletes them, the engine's own record stays, and for the
+next container on the host that they lead to, the engine writes only the neighbour entry.
 """
 
 from __future__ import annotations
@@ -42,9 +42,9 @@ KEEP = "leave it: the engine keeps track of it, and `fab repair` fixes it once a
 
 
 def rows(live: Live, places: Places) -> list[Fault]:
-    """One fault for each wrong row in a host's namespace of an overlay."""
+    """One fault for each wrong entry in a host's namespace of an overlay."""
     faults = []
-    # Rows to these hosts come with the gossip.
+    # Entries to these hosts come with the gossip.
     missing = unseen(live.facts.views)
     is_mixed = len(set(map(is_ipv6, live.vteps.values()))) > 1
     former = backend_of(live.fleet).checks.reported_entries(live, places)
@@ -54,21 +54,21 @@ def rows(live: Live, places: Places) -> list[Fault]:
         for host in live.hosts:
             for space, device, subnet in _devices(network, live, host):
                 if device.up and not space.forwarding:
-                    # The kernel always has some rows there, so the rows could not be read.
+                    # The kernel always has some entries there, so they could not be read.
                     continue
                 peers = by_subnet[subnet]
                 if is_mixed and (own := live.vteps.get(host)):
                     # The kernel takes no FDB entry of the other family. That has a finding of its own.
                     peers = tuple(p for p in peers if is_ipv6(p.vtep) == is_ipv6(own))
-                look = _NamespaceRows(host, network.name, space, device, peers)
-                faults += look.faults(known.union(former.get(host, ())), places.others)
+                checker = _NamespaceEntries(host, network.name, space, device, peers)
+                faults += checker.faults(known.union(former.get(host, ())), places.others)
                 if device.up:
-                    faults += look.without_neighbour_row(without=missing.get(host, ()))
+                    faults += checker.without_neighbour_row(without=missing.get(host, ()))
     return faults
 
 
 def devices(live: Live, places: Places) -> list[Fault]:
-    """A device that is down has also lost its neighbour rows. They come back with the first packets."""
+    """A device that is down has also lost its neighbour entries. They come back with the first packets."""
     faults = []
     for network in live.records.networks.values() if live.records else ():
         for host in live.hosts:
@@ -81,7 +81,7 @@ def devices(live: Live, places: Places) -> list[Fault]:
 
 
 def lacking(live: Live, places: Places, without: Mapping[str, Iterable[str]]) -> list[MendRows]:
-    """Rows that hosts lack because their engine did not see the other host while its containers joined."""
+    """Entries that hosts lack because their engine did not see the other host while its containers joined."""
     steps = []
     networks = [(n, _by_subnet(n, places)) for n in live.records.networks.values()] if live.records else []
     for host, others in without.items():
@@ -122,7 +122,7 @@ def _is_in(place: Place, subnet: IPv4Network) -> bool:
 
 
 def _unambiguous(places: Sequence[Place]) -> tuple[Place, ...]:
-    """The places whose rows can be judged. If two containers share an address or a MAC, neither row is right,
+    """The places whose entries can be judged. If containers share an address or a MAC, no entry is right,
     and that is reported as a fault of its own."""
     reachable = [place for place in places if place.vtep]
     addresses = Counter(place.attachment.address for place in places)
@@ -148,8 +148,8 @@ def _maybe_in_use(network: str, places: Places) -> frozenset[str]:
     )
 
 
-class _NamespaceRows:
-    """Looks at one host's namespace of one network, which has containers at ``places``."""
+class _NamespaceEntries:
+    """Checks one host's namespace of one network, which has containers at ``places``."""
 
     def __init__(
         self, host: str, network: str, space: Namespace, device: Link, places: tuple[Place, ...]
@@ -160,7 +160,7 @@ class _NamespaceRows:
         for row in space.forwarding:
             if row.device == device.name and row.vtep and row.mac != NOBODYS:
                 self._forwarding.setdefault(row.mac, {})[row.vtep] = row.permanent
-        # Each host has rows for all containers, and nearly all are right.
+        # Each host has entries for all containers, and nearly all are right.
         self._places = [
             p
             for p in places
@@ -171,14 +171,14 @@ class _NamespaceRows:
 
     def faults(self, known: frozenset[str], others: frozenset[str]) -> list[Fault]:
         """``known`` are addresses and MACs that are or may be in use. ``others`` are the VTEPs of engines
-        that were not asked: rows to these may be right."""
+        that were not asked: entries to these may be right."""
         faults: list[Fault] = []
         for place in self._places:
             faults += self._of_local(place) if place.host == self._host else self._of_remote(place)
         return [*faults, *self._of_nobody(known, others)]
 
     def without_neighbour_row(self, *, without: Iterable[str]) -> Iterable[Fault]:
-        """Containers on other hosts that have no neighbour row, except for the hosts in ``without``."""
+        """Containers on other hosts that have no neighbour entry, except for the hosts in ``without``."""
         others = {self._host, *without}
         places = [
             p for p in self._places if p.host not in others and p.attachment.address not in self._neighbours
@@ -212,7 +212,7 @@ class _NamespaceRows:
             yield self._fault("rows.vtep", seen, ELSEWHERE, write=write, drop_forwarding=wrong)
 
     def _of_local(self, place: Place) -> Iterable[Fault]:
-        """If an engine is asked for a container on its own host, it writes rows for that one, too, which lead
+        """If an engine is asked for a container on its own host, it writes entries for it, too, which lead
         to itself."""
         attachment = place.attachment
         away = tuple(

@@ -125,7 +125,7 @@ def _of_kind(steps: Iterable[Step], kind: type[S], same: Callable[[S], Hashable]
 
 
 def _by_namespace(steps: Iterable[MendRows]) -> tuple[MendRows, ...]:
-    """One step for each namespace and device: it fixes all of their rows in one or two round trips."""
+    """One step for each namespace and device: it fixes all of their entries in one or two round trips."""
     groups: dict[tuple[str, str, str], list[MendRows]] = {}
     for step in steps:
         groups.setdefault((step.host, step.namespace, step.device), []).append(step)

@@ -48,16 +48,16 @@ class Repair:
 
 
 def repair_entries(session: Session, world: World) -> Plan:
-    """Fix only the gossip and the forwarding rows, which nobody notices. Returns what was done."""
+    """Fix only the gossip and the FDB and neighbour entries, which nobody notices. Returns what was done."""
     checkup, live = examine(session)
     plan = plan_repair(live, checkup.faults)
-    rows = make_plan(*(stage for stage in plan.stages if _is_of_rows(stage)))
-    if rows:
-        apply(rows, world)
-    return rows
+    entries = make_plan(*(stage for stage in plan.stages if _writes_entries(stage)))
+    if entries:
+        apply(entries, world)
+    return entries
 
 
-def _is_of_rows(stage: Stage) -> bool:
+def _writes_entries(stage: Stage) -> bool:
     return all(isinstance(step, JoinGossip | MendRows | TellLeft) for step in stage.steps)
 
 
@@ -76,7 +76,7 @@ def repair(
     ask: Ask,
     gone: Callable[[Checkup], Collection[str]] = lambda checkup: (),
 ) -> Repair:
-    """Fix what is wrong and can be explained, and look again; see `mend`.
+    """Fix what is wrong and can be explained, and check again; see `mend`.
 
     ``gone`` returns the addresses of hosts that won't come back. Only their endpoints are disconnected.
     """
@@ -104,16 +104,16 @@ def mend(examine: Examine, act: Act, show: Show, ask: Ask, look: Callable[[], Ch
     """Fix in rounds: first what nobody notices, then what interrupts something, if ``ask`` allows it.
 
     ``show`` is given every plan before it is carried out. Ctrl-C ends the repair, and so does an error in a
-    plan that interrupts something. Then ``look`` sees how things are now. Raises only what the first look
+    plan that interrupts something. Then ``look`` sees how things are now. Raises only what the first check
     raises: any later error is in the result.
     """
     checkup, plan = examine(())
-    mending = _Mending(examine, act, show, ask, before=checkup, now=checkup, left=plan)
+    repairing = _Repairing(examine, act, show, ask, before=checkup, now=checkup, left=plan)
     try:
-        refused = mending.run()
+        refused = repairing.run()
     except (OverweaveError, KeyboardInterrupt) as e:
-        return mending.result(failed=mending.look_after(_as_error(e), look))
-    return mending.result(refused=refused, failed=mending.failed)
+        return repairing.result(failed=repairing.check_after(_as_error(e), look))
+    return repairing.result(refused=refused, failed=repairing.failed)
 
 
 def _as_error(error: OverweaveError | KeyboardInterrupt) -> OverweaveError:
@@ -121,7 +121,7 @@ def _as_error(error: OverweaveError | KeyboardInterrupt) -> OverweaveError:
 
 
 @dataclass
-class _Mending:
+class _Repairing:
     """A repair under way: what is wrong ``now``, and the plan that is ``left``.
 
     ``failed`` is the first error of a plan that nobody notices: what comes later may fix its cause, too.
@@ -160,13 +160,13 @@ class _Mending:
                 except UsageError as no:
                     return no
                 if answered:
-                    # Nobody knows how long that took: the plan has to be the same after another look.
+                    # Nobody knows how long that took: the plan has to be the same after another check.
                     self.agreed = self.shown = interrupting
-                    self._look_again()
+                    self._check_again()
                     continue
                 self._interrupt(interrupting)
             rounds += 1
-            self._look_again()
+            self._check_again()
         return None
 
     def _fix_unnoticed(self, plan: Plan, interrupting: Plan) -> None:
@@ -192,12 +192,12 @@ class _Mending:
         self.stages += plan.stages
         self.act(plan, self.done)
 
-    def _look_again(self) -> None:
+    def _check_again(self) -> None:
         self.now, self.left = self.examine(self.done.steps)
 
-    def look_after(self, failed: OverweaveError, look: Callable[[], Checkup]) -> OverweaveError:
+    def check_after(self, failed: OverweaveError, look: Callable[[], Checkup]) -> OverweaveError:
         """See how things are after an error, but not after Ctrl-C. Returns the error to report: Ctrl-C during
-        that look counts more."""
+        that check counts more."""
         if isinstance(failed, Interrupted):
             return failed
         try:

@@ -45,12 +45,12 @@ OF_ALL: tuple[Check, ...] = (
     resources.disks,
     resources.clocks,
 )
-TOLD = frozenset({"engine.installed"})
+REPORTED = frozenset({"engine.installed"})
 """Doctor has checks of its own for these."""
 SHOWN = frozenset({"firewall.rules", "tunnel.mtu"})
 """These notes also matter after a deployment."""
 GATHERED_ONCE = (Layer.ROUTE, Layer.FIREWALL)
-"""A second look would judge the same facts again."""
+"""A second pass would judge the same facts again."""
 
 
 def preflight_findings(live: Live, places: Places) -> list[Fault]:
@@ -60,5 +60,5 @@ def preflight_findings(live: Live, places: Places) -> list[Fault]:
         Fault(finding, moment=0 if layer_of(finding.check) in GATHERED_ONCE else MOMENT)
         for check in checks
         for finding in check(live.facts)
-        if finding.check not in TOLD and (finding.severity is not Severity.NOTE or finding.check in SHOWN)
+        if finding.check not in REPORTED and (finding.severity is not Severity.NOTE or finding.check in SHOWN)
     ]

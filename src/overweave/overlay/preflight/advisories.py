@@ -35,11 +35,11 @@ class Advisory:
     fix: str
 
     def covers(self, engine: Version) -> bool:
-        return bool(engine) and any(first <= engine < mended for first, mended in self.versions)
+        return bool(engine) and any(first <= engine < fixed for first, fixed in self.versions)
 
     def may_cover(self, begin: Version) -> bool:
         """Whether it covers any version that begins so."""
-        return any(first <= begin + LATEST and (*begin, 0, 0)[:3] < mended for first, mended in self.versions)
+        return any(first <= begin + LATEST and (*begin, 0, 0)[:3] < fixed for first, fixed in self.versions)
 
     def harms(self, facts: FleetFacts, host: str, given: str = "") -> bool:
         """``given`` is a condition that is taken to hold."""
@@ -81,7 +81,7 @@ def table() -> tuple[Advisory, ...]:
 def _parse(line: str) -> Advisory:
     versions, where, severity, seen, sources, fix = (cell.strip() for cell in line.split("|"))
     ends = (word.split("..") for word in versions.split())
-    ranges = tuple((version(first), version(mended) or LATEST) for first, mended in ends)
+    ranges = tuple((version(first), version(fixed) or LATEST) for first, fixed in ends)
     return Advisory(ranges, frozenset(where.split()), Severity(severity), seen, sources, fix)
 
 

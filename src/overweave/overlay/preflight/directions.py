@@ -15,7 +15,7 @@ NAMED = 5
 @dataclass(frozen=True)
 class Group:
     """Directions with one cause. ``host`` is the one that they have in common; ``peer`` is set for a single
-    direction. ``one_way``: a single direction whose way back is fine."""
+    direction. ``one_way``: a single direction whose reverse is fine."""
 
     directions: tuple[Direction, ...]
     host: str = ""

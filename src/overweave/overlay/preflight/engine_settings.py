@@ -97,6 +97,6 @@ def forbidding_swarm(host: HostFacts) -> list[Setting]:
 
 
 def writes_no_rules(host: HostFacts) -> bool:
-    """Whether the engine was told to leave the host's firewall alone."""
+    """Whether the engine is configured to leave the host's firewall alone."""
     arguments = host.unit.arguments if isinstance(host.unit, Unit) else ()
     return "--iptables=false" in arguments or host.daemon_json.settings.get("iptables") is False

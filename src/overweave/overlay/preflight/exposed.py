@@ -27,7 +27,7 @@ LISTED = 16
 def ports(facts: FleetFacts) -> list[Finding]:
     """One finding for the whole fleet.
 
-    Only hosts with a public address of their own are looked at. Nobody can tell who else uses a private
+    Only hosts with a public address of their own are checked. Nobody can tell who else uses a private
     network, or what a cloud lets through to an address that it translates.
     """
     if facts.fleet.tunnel:
@@ -79,11 +79,8 @@ def _exposed(
 
 def _fix(facts: FleetFacts, open_ports: Sequence[Port], hosts: Iterable[str]) -> str:
     """The commands that let only the fleet in, each with the hosts whose firewall it fits."""
-    own = [
-        a.address
-        for plane in (addresses(facts)[0], backend_of(facts.fleet).control_addresses(facts))
-        for a in plane.values()
-    ]
+    planes = (addresses(facts)[0], backend_of(facts.fleet).control_addresses(facts))
+    own = [a.address for plane in planes for a in plane.values()]
     others = [node.address for node in facts.swarm.nodes.values()] if facts.swarm else []
     fleet = listed([IPv4Address(address) for address in (*own, *others) if ipv4(address)])
     ports = [(port.protocol, port.number) for port in open_ports]

@@ -13,7 +13,7 @@ from overweave.remote.facts.kernel import KINDS, Card, Kernel
 from .addresses import ENOUGH
 
 RISKY = {"vmxnet3": Severity.WARNING, "virtio_net": Severity.NOTE, "hv_netvsc": Severity.NOTE}
-"""With these drivers, the card or the hypervisor was seen to compute wrong checksums inside VXLAN."""
+"""With these drivers, the NIC or the hypervisor was seen to compute wrong checksums inside VXLAN."""
 PASSING_ON = ("bonding", "bridge", "802.1Q VLAN Support", "team", "openvswitch")
 """Interfaces with these drivers leave checksums to the interfaces under them."""
 
@@ -142,7 +142,7 @@ def checksums(facts: FleetFacts) -> list[Finding]:
 
 
 def _sending(kernel: Kernel, interface: str) -> list[Card]:
-    """The cards that send what leaves by an interface."""
+    """The NICs that send what leaves by an interface."""
     own = [card for card in kernel.cards if card.interface == interface]
     if any(card.name == interface and card.driver in PASSING_ON for card in own):
         return [card for card in own if card.name != interface]

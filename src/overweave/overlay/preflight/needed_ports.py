@@ -64,7 +64,7 @@ def listens(facts: FleetFacts) -> dict[str, tuple[Listen, ...]]:
     """The ports to measure, by the host that listens."""
     fleet = facts.fleet
     by_host = {}
-    carriers = {*fleet.servers, *fleet.managers}
+    servers = {*fleet.servers, *fleet.managers}
     for name, needed in needs_by_host(facts).items():
         quiet = backend_of(fleet).checks.logs_pings(facts.hosts[name])
         engine = facts.hosts[name].engine
@@ -73,7 +73,7 @@ def listens(facts: FleetFacts) -> dict[str, tuple[Listen, ...]]:
         listeners: list[Listen] = []
         for need in needed:
             ping = not (swarm if need.owners == ENGINE else quiet)
-            if need.reached or name in carriers:
+            if need.reached or name in servers:
                 listeners.append(Listen(need.port, need.owners, ping=ping, reached=need.reached))
             if need.local:
                 listeners.append(Listen(need.port, need.owners, "127.0.0.1"))

@@ -101,7 +101,7 @@ def paths(facts: FleetFacts) -> list[Finding]:
         for group in groups(nothing - without, pairs.paths)
     ]
     rest = {d: path for d, path in pairs.paths.items() if d not in nothing}
-    # Without a way back, no connection works and no program's answer arrives.
+    # Without a return path, no connection works and no program's answer arrives.
     there_and_back = {d: path for d, path in rest.items() if d[::-1] not in nothing}
 
     def passes(path: Path, port: Port) -> bool | None:

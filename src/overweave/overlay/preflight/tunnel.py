@@ -126,7 +126,7 @@ def endpoints(facts: FleetFacts) -> list[Finding]:
 
 
 def ways(facts: FleetFacts) -> list[Finding]:
-    """Pairs of hosts that have no way to each other, not even through a third one."""
+    """Pairs of hosts that have no path to each other, not even through a third one."""
     tunnel = facts.fleet.tunnel
     if tunnel is None or facts.survey is None:
         return []
@@ -156,7 +156,7 @@ def ways(facts: FleetFacts) -> list[Finding]:
 
 
 def _relayed(survey: Survey, relayed: Mapping[Pair, str], port: int) -> Iterator[Finding]:
-    """Pairs that go through a third host, although others reach both: no router is in the way."""
+    """Pairs that go through a third host, although others reach both: no router is between them."""
     reached = {to for _, to in survey.reached}
     for (a, b), relay in relayed.items():
         if {a, b} <= reached:

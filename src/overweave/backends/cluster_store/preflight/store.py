@@ -56,7 +56,7 @@ def ways_to_ports(facts: FleetFacts) -> list[Finding]:
 def others(facts: FleetFacts, nodes: frozenset[str]) -> list[Finding]:
     """For a teardown: engines that use the store and were not named. ``nodes`` are the fleet's own, as a
     deployment would choose them now."""
-    # An engine is registered with the address that it was told to advertise at the time.
+    # An engine is registered with the address that it advertised at the time.
     own = {f"{host.advertised}:{ENGINE_PORT}" for host in facts.hosts.values()}
     foreign = sorted(facts.store.nodes - nodes - own) if facts.store else []
     if not foreign:

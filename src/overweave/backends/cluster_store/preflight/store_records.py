@@ -46,7 +46,7 @@ def records(facts: FleetFacts) -> list[Finding]:
 def _by_network(
     facts: FleetFacts, suspects: Mapping[str, tuple[Attachment, ...]]
 ) -> dict[str, list[tuple[str, Attachment]]]:
-    """The attachments that a second look found, too, if there was one. When a container ends, the store
+    """The attachments that a second pass found, too, if there was one. When a container ends, the store
     forgets it a moment before its engine lists it as ended."""
     by_network: dict[str, list[tuple[str, Attachment]]] = {}
     for host, attachments in suspects.items():

@@ -34,7 +34,7 @@ CHECK_OF = {
     Kind.CUT_OFF: "swarm.node",
     Kind.TWICE: "swarm.duplicate",
 }
-MENDING = {
+REPAIRS = {
     Kind.LEFT: (
         "its containers have lost the swarm's networks, and their aliases there",
         "`fab repair` lets it join again, with the networks and addresses that the managers remember",
@@ -160,11 +160,11 @@ def nodes(live: Live, places: Places) -> list[Fault]:
 
 
 def strayed(live: Live, places: Places) -> list[Fault]:
-    """Hosts that have lost their node, or have two. Preflight's checks tell of the other kinds."""
+    """Hosts that have lost their node, or have two. Preflight's checks report the other kinds."""
     faults = []
     for stray in strays(live.facts):
-        if stray.kind in MENDING:
-            matters, fix = MENDING[stray.kind]
+        if stray.kind in REPAIRS:
+            matters, fix = REPAIRS[stray.kind]
             fault = error(CHECK_OF[stray.kind], stray.seen, matters=matters, fix=fix, host=stray.host)
             faults.append(Fault(fault, moment=SECONDS) if stray.kind is Kind.CUT_OFF else Fault(fault))
     return faults
