@@ -15,7 +15,6 @@ from ipaddress import IPv4Address
 from overweave.core.errors import Refused
 from overweave.core.model import ANCHOR_LABEL, PROBE_LABEL
 from overweave.overlay import boot_unit
-from overweave.overlay.doctor.endpoints import stale
 from overweave.overlay.doctor.forwarding import NOBODYS
 from overweave.overlay.doctor.places import Places, find
 from overweave.overlay.doctor.plan import plan_repair
@@ -50,6 +49,7 @@ from overweave.remote.steps import (
 from overweave.remote.stores import consul
 
 from . import deploy as cluster_store
+from .doctor.endpoints import stale
 from .placement import mark_servers
 from .remaining import endpoints_at, without_engine, without_host
 from .teardown import restore_host
