@@ -24,8 +24,8 @@ VALUES_LIMIT = 4_000_000
 """The most values in a text: enough for 25 000 hosts with 150 variables each."""
 
 
-BEFORE = re.compile(r"(?:\s++|//[^\n]*+|#[^\n]*+|/\*(?:[^*]|\*(?!/))*+\*/)*+")
-"""Blanks and comments. It never backtracks, however many there are."""
+BEFORE = re.compile(r"(?:\s++|//[^\n]*+|#[^\n]*+|/\*(?s:.*?)\*/)*")
+"""Blanks and comments. Python 3.11.2, which Debian 12 has, mismatches a group with a possessive ``*+``."""
 
 
 class NotJson(ValueError):
