@@ -32,7 +32,6 @@ EDGE = {
     "fabric": ("remote/ssh/", "cli/", "overlay/session"),
     "invoke": ("remote/ssh/", "cli/"),
     "yaml": ("inventory/",),
-    "typing_extensions": ("remote/apply/actions",),
     "pydantic": ("inventory/",),
     "cryptography": ("remote/certificates", "remote/ssh/known_hosts"),
     "jinja2": ("core/render",),
