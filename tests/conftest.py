@@ -1,16 +1,21 @@
 """What all tests share: `tests` as a package of helpers, and how hard Hypothesis tries."""
 
+import gc
 import os
 import signal
 import sys
 from pathlib import Path
 
-from hypothesis import HealthCheck, settings
+import pytest
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
+# Or Hypothesis imports all of trio, which Selenium brings, in each run.
+os.environ["HYPOTHESIS_NO_PLUGINS"] = "1"
 
+from hypothesis import HealthCheck, settings
 from tests.finalizers import _ignore_finalizers_without_stack  # noqa: F401
 from tests.order import pytest_collection_modifyitems, pytest_xdist_make_scheduler  # noqa: F401
+from tests.quick import pytest_itemcollected  # noqa: F401
 from tests.second_try import pytest_addoption, pytest_configure  # noqa: F401
 
 # A shell starts what it puts in the background with Ctrl-C ignored, and everything that pytest starts would
@@ -29,3 +34,14 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("overweave")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Modules and tests live to the end: the garbage collector need not go through them again and again."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import getpass
+import os
+import pwd
 from pathlib import Path
 
 import pytest
@@ -12,6 +14,8 @@ from overweave.core.model import Access, Host
 from overweave.inventory.load import parse_fleet
 
 HOME = Path.home()
+OF_ACCOUNT = Path(pwd.getpwuid(os.getuid()).pw_dir)
+"""The home that ssh itself expands, whatever $HOME says."""
 VAGRANT = """\
 Host host1
   HostName 192.168.121.88
@@ -52,12 +56,12 @@ def test_what_vagrant_prints_is_a_fleet():
         ),
         (
             "UserKnownHostsFile ~/A '/tmp/B C'",
-            Access("web1", known_hosts=HOME / "A", more_known_hosts=(Path("/tmp/B C"),)),
+            Access("web1", known_hosts=OF_ACCOUNT / "A", more_known_hosts=(Path("/tmp/B C"),)),
         ),
         ("IdentityFile ${HOME}/.ssh/web", Access("web1", key=HOME / ".ssh/web")),
         (
             "UserKnownHostsFile %d/of-%h ${HOME}/all",
-            Access("web1", known_hosts=HOME / "of-web1", more_known_hosts=(HOME / "all",)),
+            Access("web1", known_hosts=OF_ACCOUNT / "of-web1", more_known_hosts=(HOME / "all",)),
         ),
         ("UserKnownHostsFile none", Access("web1")),
         ("ProxyJump ops@192.0.2.1,second:2222", Access("web1", jump="ops@192.0.2.1,second:2222")),

@@ -195,8 +195,9 @@ def test_an_oci_layout_is_loaded_in_the_form_that_every_engine_reads(
 
 
 def test_a_folder_with_a_layout_is_loaded_once_it_is_packed(engine, server, tmp_path):
-    with tarfile.open(layout(tmp_path / "x.tar", "arm64").path) as packed:
-        packed.extractall(tmp_path / "folder", filter="data")
+    (tmp_path / "folder").mkdir()
+    packed = layout(tmp_path / "x.tar", "arm64").path
+    subprocess.run(["tar", "-xf", packed, "-C", tmp_path / "folder"], check=True)
     subprocess.run(["tar", "-cf", tmp_path / "folder.tar", "-C", tmp_path / "folder", "."], check=True)
     load(engine, "busybox:1.36", Archive(tmp_path / "folder.tar"))
     assert server.loaded[0]["RepoTags"] == ["busybox:1.36"]

@@ -1,0 +1,19 @@
+"""Which tests `scripts/test --quick` leaves out of tests/unit and tests/golden."""
+
+import re
+
+import pytest
+
+SLOW = (
+    # They take about ten seconds or more, and the first one downloads packages.
+    "unit/test_(package|patterns|second_try|docs_commands).py",
+    # They need a program that a minimal Debian lacks.
+    "unit/test_vagrant.py",
+    "::test_a_(zsh|fish)_",
+)
+"""Patterns of test ids."""
+
+
+def pytest_itemcollected(item):
+    if any(re.search(pattern, item.nodeid) for pattern in SLOW):
+        item.add_marker(pytest.mark.slow)
