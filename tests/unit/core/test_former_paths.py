@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import ast
 import importlib
+import runpy
 import shutil
 import warnings
 from pathlib import Path
+from types import ModuleType
 from typing import TypeVar
 
 import pytest
@@ -25,6 +28,19 @@ def test_every_runbook_of_then_is_loaded_and_has_its_tasks(tmp_path):
     broken = [name for name in found.task_names if isinstance(found[name], find_runbooks.Broken)]
     assert broken == []
     assert len(found.task_names) == len(list((RELEASED / "playbooks").glob("*.py")))
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+@pytest.mark.parametrize("path", sorted((RELEASED / "playbooks").glob("*.py")), ids=lambda path: path.stem)
+def test_what_its_steps_take_from_modules_is_there(path):
+    """Loading a runbook does not show it: a step looks its names up when it runs."""
+    names = runpy.run_path(str(path))
+    used = [
+        (names.get(node.value.id), node.attr)
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name)
+    ]
+    assert [name for owner, name in used if isinstance(owner, ModuleType) and not hasattr(owner, name)] == []
 
 
 @pytest.mark.parametrize("former", [name for name, places in MOVED.items() if places])
