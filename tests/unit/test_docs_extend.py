@@ -36,7 +36,7 @@ def test_the_test_of_the_page_can_fail(written):
     exec(broken, names)
     exec(BLOCKS[1], names)
     with pytest.raises(ValueError, match="not enough values to unpack"):
-        names["test_engines_of_different_versions_are_told"]()
+        names["test_engines_of_different_versions_are_reported"]()
 
 
 def test_the_rule_of_the_page_is_made_of_signs_that_rules_know(written):
@@ -49,4 +49,6 @@ def test_the_rule_of_the_page_is_made_of_signs_that_rules_know(written):
 def test_every_file_that_the_page_names_is_there():
     named = set(re.findall(r"`((?:src|tests|docs|scripts)/[\w./-]+)`", PAGE))
     assert named
+    inside = re.findall(r"`((?:core|inventory|remote|overlay|backends|cli)/[\w./-]*)`", PAGE)
+    named |= {f"src/overweave/{name}" for name in inside}
     assert {name for name in named if not (ROOT / name).exists()} == set()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import sys
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -43,10 +44,16 @@ EDGE = {
 MODULES = sorted(str(p.relative_to(SOURCE).with_suffix("")) for p in SOURCE.rglob("*.py"))
 
 
+@cache
+def nodes(module):
+    every = ast.walk(ast.parse((SOURCE / f"{module}.py").read_text()))
+    return [node for node in every if isinstance(node, ast.Import | ast.ImportFrom | ast.Attribute)]
+
+
 def imports(module):
     """(whether it is ours, what) for every import of a module, ours as in ``remote/facts/engine``."""
     package = module.split("/")[:-1]
-    for node in ast.walk(ast.parse((SOURCE / f"{module}.py").read_text())):
+    for node in nodes(module):
         if isinstance(node, ast.Import):
             found = [(0, alias.name) for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
@@ -117,15 +124,21 @@ QUESTIONS = {
 """Attributes that tell which backend is in use, and who may read them."""
 
 
-@pytest.mark.parametrize("module", MODULES)
-def test_only_a_backend_knows_which_one_is_in_use(module):
-    nodes = ast.walk(ast.parse((SOURCE / f"{module}.py").read_text()))
-    asked = {node.attr for node in nodes if isinstance(node, ast.Attribute)} & QUESTIONS.keys()
-    assert [name for name in asked if not module.startswith(QUESTIONS[name])] == []
+def test_only_a_backend_knows_which_one_is_in_use():
+    asked = [
+        (module, node.attr)
+        for module in MODULES
+        for node in nodes(module)
+        if isinstance(node, ast.Attribute) and not module.startswith(QUESTIONS.get(node.attr, ""))
+    ]
+    assert asked == []
 
 
-@pytest.mark.parametrize("module", [m for m in MODULES if not m.startswith((*BETWEEN_BACKENDS, "cli/"))])
-def test_only_tasks_import_a_backend(module):
-    own = "/".join(module.split("/")[:2]) + "/"
-    theirs = [what for ours, what in imports(module) if ours and what.startswith("backends/")]
-    assert [what for what in theirs if not what.startswith(own)] == []
+def test_only_tasks_import_a_backend():
+    foreign = [
+        (module, what)
+        for module in MODULES
+        for ours, what in imports(module)
+        if ours and what.startswith("backends/") and what.split("/")[:2] != module.split("/")[:2]
+    ]
+    assert [pair for pair in foreign if not pair[0].startswith((*BETWEEN_BACKENDS, "cli/"))] == []
