@@ -14,8 +14,8 @@ from overweave.backends.swarm.services.site import site_of
 from overweave.core.declared_networks import WantedNetwork
 from overweave.core.errors import Refused
 from overweave.networks.declared import run as declared_run
-from overweave.overlay import gather as overlay_look
 from overweave.overlay import validate
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.choice import Choice
 from overweave.overlay.proof.matrix import Verdict
 from overweave.remote.steps import CreateNetwork, Stage, make_plan
@@ -57,7 +57,7 @@ def test_no_listed_network_is_made_that_could_not_be_proven():
 
 
 def test_a_service_without_a_replica_is_told_with_the_nodes_name(fleet):
-    closed = site_of(overlay_look.look(fleet.session())).closed
+    closed = site_of(gather_facts(fleet.session())).closed
     assert closed == {"host2": ("the swarm runs no replica on host2: its node is ready, drain", OPENS)}
 
 
