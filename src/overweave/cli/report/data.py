@@ -255,4 +255,7 @@ def backends(result: Abilities) -> dict[str, Any]:
 
 
 def state(result: State) -> dict[str, Any]:
-    return {"version": VERSION, "kind": "status", "healthy": result.healthy, **asdict(result)}
+    """The backend's words are for people. Programs get ``in_swarm``."""
+    values = asdict(result)
+    values["in_swarm"] = values.pop("words")["noun"] == "swarm"
+    return {"version": VERSION, "kind": "status", "healthy": result.healthy, **values}
