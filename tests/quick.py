@@ -7,9 +7,12 @@ import pytest
 SLOW = (
     # They take about ten seconds or more, and the first one downloads packages.
     "unit/test_(package|patterns|second_try|docs_commands).py",
-    # They need a program that a minimal Debian lacks.
+    # They need OpenSSH's programs.
+    "unit/remote/ssh/",
+    "unit/inventory/test_(ansible|recognise|ssh_config|vagrant_program).py",
+    # They need Vagrant, zsh or fish.
     "unit/test_vagrant.py",
-    "::test_a_(zsh|fish)_",
+    "unit/cli/test_completion.py",
 )
 """Patterns of test ids."""
 
