@@ -41,7 +41,7 @@ def rotate_secrets(
             ),
             runbook.Step(
                 "certificates",
-                "replace the authority and all certificates",
+                "replace the CA and all certificates",
                 lambda: runbook.rotate_certificates(c, inventory=inventory, batch=batch, yes=yes),
             ),
         ],

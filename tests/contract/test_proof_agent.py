@@ -144,8 +144,8 @@ def test_a_refusal_is_told_as_one(spaces, check):
     spaces[THREE].do("iptables", "-A", "OUTPUT", "-d", spaces[TWO].address, "-p", "icmp", "-j", "DROP")
     found = red(check()[0])
     assert found[ONE, TWO] == {"connect": "refused", "tcp": "no connection"}
-    assert found[ONE, THREE]["connect"] == "no route to it, or no neighbour row"
-    assert found[THREE, TWO]["icmp"] == "a firewall on the way out forbids it"
+    assert found[ONE, THREE]["connect"] == "no route to it, or no neighbour entry"
+    assert found[THREE, TWO]["icmp"] == "an egress firewall rule forbids it"
 
 
 def test_loss_is_measured_and_no_failure(spaces, check):

@@ -56,7 +56,7 @@ def test_little_work_is_done_for_each_pair_of_hosts(backend, work, most):
 @pytest.mark.parametrize("backend", ["consul", "swarm"])
 def test_the_doctor_finds_the_few_wrong_rows_among_all(backend):
     said = fleet(20, backend).doctor()()
-    assert ": 2 errors\nERROR   host[10,20]: no forwarding row for app0-host1 on host1" in said
+    assert ": 2 errors\nERROR   host[10,20]: no FDB entry for app0-host1 on host1" in said
 
 
 @given(st.sets(st.integers(0, 30), min_size=1), st.lists(st.tuples(*[st.integers(0, 30)] * 2), max_size=4))

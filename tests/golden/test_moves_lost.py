@@ -34,7 +34,7 @@ def test_what_is_in_the_swarm_alone_is_named(swarm, what):
     assert refusals_for_losses(site, EMPTY) == []
     (refused,) = refusals_for_losses(site, swarm)
     assert str(refused) == (
-        f"the way back removes the swarm, and with it {what}\n"
+        f"the rollback removes the swarm, and with it {what}\n"
         "  -> remove them first, or keep the swarm: `fab migrate --finish`"
     )
     assert refusals_for_losses(movers().site(), swarm) == [], "no host is in it"

@@ -138,7 +138,7 @@ def test_drift_is_shown_and_made_good_and_a_run_that_fails_leaves_nothing(apart)
     broken = late | {"options": {"com.docker.network.bridge.name": "ow-x"}, "hosts": ["host1", "host2"]}
     failed = apply(apart, changed | {"late": broken})
     assert failed.status not in (0, 4), failed
-    assert "taken back" in failed.said
+    assert "rolled back" in failed.said
     apart.do("host2", "docker network rm x > /dev/null")
     assert differences(state, apart.state()) == [], "host1's part of it is gone, too"
     vlan = {"driver": "ipvlan", "parent": "eth0", "vlan": 50, "subnets": ["10.80.0.0/24"]}

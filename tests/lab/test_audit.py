@@ -96,7 +96,7 @@ def test_the_story_of_a_failure_is_named_and_holds_what_was_said(deployed):
     assert [stat.S_IMODE(p.stat().st_mode) for p in (story, story.parent)] == [0o600, 0o700]
     text = story.read_text()
     assert "ip -json -4 address show" in text
-    assert "# looking at all hosts" in text
+    assert "# gathering facts" in text
     assert "ended by CommandFailed: host2: " in text
 
 

@@ -72,7 +72,7 @@ def test_the_first_batch_that_fails_stops_the_run(clean):
     ran = clean.deploy("--batch", "1")
     assert ran.status == 5, ran
     assert order_of(ran.err) == ["host1", "host1", "host2"]
-    assert "\n  changes taken back on host2, host3" in ran.said
+    assert "\n  changes rolled back on host2, host3" in ran.said
     # What has passed its gate stays: host1 carries the store, and the next run goes on from there.
     now = clean.state()
     del now["host1"]

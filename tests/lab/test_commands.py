@@ -121,7 +121,7 @@ def test_a_plan_on_clean_hosts_writes_nothing_and_an_inventory_that_is_made_of_t
     )
     path = bare.folder / "made.yml"
     told = bare.fab("init", "--to", str(path)).ok().out
-    assert told == f"{path}: 3 hosts; what is in the way: `fab preflight --inventory {path}`\n"
+    assert told == f"{path}: 3 hosts; check them with `fab preflight --inventory {path}`\n"
     text = path.read_text()
     assert "auto takes consul here: all engines have a\n" in text
     faces = "what faces the other hosts: eth0, MTU 1500; what ssh reaches"

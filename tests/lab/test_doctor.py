@@ -250,13 +250,16 @@ def test_rows_that_mislead_are_found_each_by_its_own_finding_and_set_right(healt
         1,
         {"host1": ["rows.vtep"], "host2": ["rows.forwarding"], "host3": ["rows.mac"]},
     ), data
-    assert f"rows for 10.211.9.9 to {NET}.11 on overweave, which no container has" in str(data)
+    assert (
+        f"neighbour and FDB entries for 10.211.9.9 to {NET}.11 on overweave, which no container has"
+        in str(data)
+    )
     assert [finding["seen"] for finding in data["findings"] if finding["severity"] == "error"] == [
-        f"the forwarding row for app-host2 on host2 ({a2} on overweave) leads to {NET}.13, not to {NET}.12",
-        f"no forwarding row for app-host3 on host3 ({app(healthy, 'host3')[0]} on overweave)",
-        f"the neighbour row for app-host1 on host1 ({a1} on overweave) has the MAC {m2}, not {m1}",
+        f"the FDB entry for app-host2 on host2 ({a2} on overweave) leads to {NET}.13, not to {NET}.12",
+        f"no FDB entry for app-host3 on host3 ({app(healthy, 'host3')[0]} on overweave)",
+        f"the neighbour entry for app-host1 on host1 ({a1} on overweave) has the MAC {m2}, not {m1}",
     ]
-    assert "in this order: rows\n" in healthy.fab("repair", "--dry-run").ok().out
+    assert "in this order: FDB and neighbour entries\n" in healthy.fab("repair", "--dry-run").ok().out
     # Only these: what a container has learned from a wrong neighbour row it keeps for up to a minute.
     assert alive(healthy, ("host1", "host2")) == set()
     with nothing_restarts(healthy):

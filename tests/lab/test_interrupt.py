@@ -20,7 +20,7 @@ MOMENTS = (
 )
 """Each with whether a first deployment is still under way then, so that it is taken back."""
 WITH_PROBES = ("validate-overlay", "--new-containers")
-TAKEN_BACK = "\n  changes taken back on host1, host2, host3"
+TAKEN_BACK = "\n  changes rolled back on host1, host2, host3"
 
 
 def whole_after_the_next_run(bed):

@@ -57,7 +57,7 @@ def test_a_second_run_is_told_who_has_the_hosts_and_waits_if_it_shall(clean):
 
 
 def test_waiting_ends_when_its_time_is_over(deployed):
-    with under_way(deployed, "looking at all hosts", "consul-ui"):
+    with under_way(deployed, "gathering facts", "consul-ui"):
         # Looking at things needs no lock.
         deployed.fab("status").ok()
     with under_way(deployed, "proof: 6 directed pairs", "validate-overlay") as first:
@@ -96,7 +96,7 @@ def test_a_run_that_was_killed_keeps_nobody_out(clean, line, words):
         with second:
             read_until(second, "waiting for the lock")
             first.kill()
-            read_until(second, "looking at all hosts")
+            read_until(second, "gathering facts")
             out, err = second.communicate(timeout=140)
     assert second.returncode == 0, err
     assert GREEN in out or out == NOTHING_TO_DO

@@ -13,7 +13,7 @@ from tests.lab.counter import counting
 pytestmark = pytest.mark.lab
 UNDER_WAY = (
     "overweave: a move to a swarm is under way: host1, host2, host3\n"
-    "  -> `fab migrate --to swarm` continues it, `--finish` ends it, `--to consul` takes it back"
+    "  -> `fab migrate --to swarm` continues it, `--finish` ends it, `--to consul` rolls it back"
 )
 SHOP = "--subnet 10.77.0.0/24 --gateway 10.77.0.254 --label team=a --internal"
 USERS = {
@@ -76,7 +76,7 @@ def test_a_fleet_in_use_moves_to_a_swarm_broken_off_back_and_forth_again(deploye
         bed.do("host1", "docker secret rm password")
         assert (refused.status, refused.said.splitlines()[0]) == (
             4,
-            "overweave: the way back removes the swarm, and with it secret password",
+            "overweave: the rollback removes the swarm, and with it secret password",
         )
 
         # What is moved already stays as it is: only the store is left to go.

@@ -116,7 +116,7 @@ def test_one_way(place, check, protocol, port):
     host2, host3 = (place.lab.host(name).address for name in ("host2", "host3"))
     assert found["fix"] == (
         f"open {protocol.upper()} {port} from {host2} to {host3}: "
-        "look at what filters between the hosts, such as a security group"
+        "check what filters between the hosts, such as a security group"
     )
 
 

@@ -644,7 +644,7 @@ def test_a_network_that_can_not_be_replaced_is_made_again(deployed):
     assert ran.status == 5, ran
     assert 'host1: creating network overweave: invalid vxlan id value "none" passed\n' in ran.said
     assert (
-        "\n  changes taken back on host1, host2, host3\n  network overweave is as it was before" in ran.said
+        "\n  changes rolled back on host1, host2, host3\n  network overweave is as it was before" in ran.said
     )
     assert differences(before, deployed.state()) == []
     assert GREEN in deployed.fab("validate-overlay").ok().out

@@ -234,7 +234,7 @@ def test_a_version_too_far_is_refused_and_an_image_that_does_not_run_taken_back(
     failed = grown.fab("store-upgrade", "--image", "consul:broken", "--yes")
     assert failed.status == 5
     assert re.search(r": its agent does not stay up:\n    sorry, no agent\n", failed.said)
-    assert "changes taken back on " in failed.said
+    assert "changes rolled back on " in failed.said
     assert "the store as it was: `fab store-restore " in failed.said
     # The server that was taken back has just started.
     wait_for(lambda: grown.fab("store-status").status == 0, 30, "the store to be whole again")
@@ -261,7 +261,7 @@ def test_an_upgrade_goes_from_server_to_server_and_engines_notice_nothing(grown)
 
 def test_a_server_is_taken_away_but_not_the_last_ones(grown):
     ran = grown.fab("store-remove-server", "host3", "--yes").ok()
-    assert ran.out.startswith("WARNING all hosts: 2 servers would carry the store\n")
+    assert ran.out.startswith("WARNING all hosts: 2 servers would run the store\n")
     assert ran.out.splitlines()[-1] == (
         "change the inventory, or the next deployment undoes this: remove `servers: 3` under `store:`"
     )

@@ -110,7 +110,7 @@ def test_settings_that_consul_does_not_take_stop_nothing_and_are_taken_back(move
     assert failed.status == 5, failed
     assert "host1: the store does not start:\n" in failed.said
     assert "no_such_key" in failed.said
-    assert "  changes taken back on host1" in failed.said.splitlines()
+    assert "  changes rolled back on host1" in failed.said.splitlines()
     assert (pid(moved), moved.do("host1", "cat /etc/overweave/consul.json")) == before
 
 

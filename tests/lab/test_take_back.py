@@ -68,7 +68,7 @@ def works_without(bed):
     assert GREEN in ran.out
 
 
-TAKEN_BACK = "\n  changes taken back on host1, host2, host3"
+TAKEN_BACK = "\n  changes rolled back on host1, host2, host3"
 
 
 def test_an_engine_that_does_not_start(clean):
@@ -82,7 +82,7 @@ def test_an_engine_that_does_not_start(clean):
         "    -> remove cluster-store from /etc/docker/daemon.json",
         TAKEN_BACK,
     )
-    assert "host1     take back the changes" in ran.err
+    assert "host1     roll back the changes" in ran.err
     works_without(clean)
 
 
@@ -233,7 +233,7 @@ def test_a_store_that_does_not_take_its_new_settings(deployed):
     ran = deployed.deploy(inventory=deployed.write("i.yml", inventory))
     assert ran.status == 6, ran
     assert ran.said.startswith("overweave: host1: the store has elected no leader")
-    assert "  changes taken back on host1" in ran.said.splitlines()
+    assert "  changes rolled back on host1" in ran.said.splitlines()
     wait_for(lambda: are_as_before(deployed, before), 20, "the store as it was")
     assert {n: s.alive["pid"] for n, s in deployed.state().items()} == {
         n: s.alive["pid"] for n, s in before.items()
@@ -294,9 +294,9 @@ def test_an_ssh_connection_that_is_cut_off(clean):
     ran = clean.deploy()
     assert ran.status == 3, ran
     assert re.search(r"host2: the ssh connection (broke off|is gone)", ran.said), ran.said
-    assert "\n  changes taken back on host1, host3" in ran.said
+    assert "\n  changes rolled back on host1, host3" in ran.said
     assert (
-        "\n  host2 is out of reach: it takes its changes back by itself when it notices that this connection "
+        "\n  host2 is out of reach: it rolls back its changes by itself when it notices that this connection "
         "is gone, or at its next boot" in ran.said
     )
     wait_for(lambda: are_as_before(clean, ready), 60, "host2 as it was")
@@ -313,8 +313,8 @@ def test_the_power_of_a_host_is_lost(clean):
     _, err = process.communicate(timeout=120)
     # Ending, systemd may still say that the restart failed.
     assert process.returncode in (3, 5), err
-    assert "  changes taken back on host1, host2" in err.splitlines()
-    assert "host3 is out of reach: it takes its changes back by itself" in err
+    assert "  changes rolled back on host1, host2" in err.splitlines()
+    assert "host3 is out of reach: it rolls back its changes by itself" in err
     faults.power_on(host3)
     wait_for(lambda: are_as_before(clean, ready), 60, "host3 as it was")
     works_without(clean)

@@ -103,7 +103,7 @@ def test_a_healthy_way_between_two_hosts_and_the_packet_at_each_hop(shop):
     assert all("perl" not in shop.do(host, "ps -eo comm") for host in ("host1", "host2"))
     picture = shop.fab("trace", "web", "db").ok().out
     assert max(map(len, picture.partition("\nback ")[0].splitlines())) == 80
-    assert "│ ✓ forwarding row 02:42:" in picture
+    assert "│ ✓ FDB entry 02:42:" in picture
     assert picture.endswith("verdict  the packet arrives, both ways\n")
     assert shop.fab("trace", "web", "db", "--svg", "-").ok().out.startswith("<svg ")
     nowhere = shop.fab("trace", "web", "db", "--svg", "/nowhere/way.svg")
@@ -154,19 +154,19 @@ def test_each_fault_is_at_its_hop_and_its_remedy_mends_it(shop):
         shop.do(host, command)
 
     wrong = f"{spaces['host1']} bridge fdb replace {mac['db']} dev vxlan0 dst {NET}.13 self permanent"
-    seen = f"the row leads to {NET}.13 (host3), but db is on host2 ({NET}.12)"
+    seen = f"the entry points to {NET}.13 (host3), but db is on host2 ({NET}.12)"
     mended(broken("host1", wrong, ("host1", "forwarding row"), seen))
 
     # web still has the MAC from before, so packets go until it asks anew; then its engine looks the row up.
     gone = f"{spaces['host1']} ip neigh del {address} dev vxlan0"
-    seen = f"there is no row for {address}: host1 does not know its MAC"
+    seen = f"there is no entry for {address}: host1 does not know its MAC"
     found = broken("host1", gone, ("host1", "neighbour row"), seen)
     assert found["arrives"]
     assert found["verdict"] == "the packet arrives, and something on its way is not as it should be"
     mended(found)
     shop.do("host1", f"{gone}; {sandbox} ip neigh flush dev eth0")
     assert traced(shop, "web", "db", status=0)["notes"] == [
-        f"host1 had no neighbour row {address} until a packet asked for it: its engine looked it up"
+        f"host1 had no neighbour entry {address} until a packet asked for it: its engine looked it up"
     ]
 
     out = f"{spaces['host1']} ip link set {port} nomaster"
@@ -214,7 +214,7 @@ def test_each_fault_is_at_its_hop_and_its_remedy_mends_it(shop):
     shop.do("host1", f"ip route del blackhole {NET}.12/32")
 
     down = f"{spaces['host2']} ip link set vxlan0 down"
-    seen = "vxlan0 is down, and its neighbour rows went with it"
+    seen = "vxlan0 is down, and its neighbour entries went with it"
     found = broken("host2", down, ("host2", "vxlan"), seen)
     shop.do("host2", f"{spaces['host2']} ip link set vxlan0 up")
     shop.do("host1", wrong)

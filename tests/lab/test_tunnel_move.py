@@ -102,7 +102,7 @@ def test_a_move_that_fails_or_is_interrupted_is_taken_back(deployed):
     bed.do("host3", f"iptables -I INPUT -i eth0 -s {NET}.12 -p udp --dport 4789 -j DROP")
     ran = bed.fab("leave-tunnel", "--yes")
     bed.do("host3", "iptables -D INPUT 1")
-    assert "changes taken back on host1, host2, host3" in ran.said
+    assert "changes rolled back on host1, host2, host3" in ran.said
     assert re.search(CLEAR, bed.fab("validate-overlay").ok().out)
 
     bed.do("host2", "systemctl stop overweave-tunnel")

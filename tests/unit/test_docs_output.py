@@ -57,7 +57,7 @@ def test_findings_in_a_page_are_in_the_words_of_the_code(page):
 
 
 def test_a_text_that_is_not_the_codes_is_seen():
-    (said,) = shown("    ERROR   host1: no forwarding row for db on host2 (10.211.0.6 on overweave)\n")
+    (said,) = shown("    ERROR   host1: no FDB entry for db on host2 (10.211.0.6 on overweave)\n")
     assert known(said)
     assert not known("no forwarding line for db on host2 (10.211.0.6 on overweave)")
     assert not known("the gossip is broken: host1, host2 | host3")

@@ -93,7 +93,7 @@ def _dead_host(c: FleetContext, name: str, inventory: str | None, progress: Prog
     """Raises `Refused` if it answers: all that a deployment made would stay on it."""
     wanted, known = fleet.with_host(c.host_names, name, inventory, may_be_lab=not c.own_ssh_config)
     host = known or parse_host(name)
-    progress(host.name, "does it answer by ssh?")
+    progress(host.name, "checking whether it answers over ssh")
     if answers(c, replace(wanted, hosts=(host,))):
         raise Refused("the host is not dead: it answers by ssh", host=host.name, hint="take it out of --dead")
     return host

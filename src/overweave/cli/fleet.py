@@ -126,7 +126,7 @@ def _read_source(source: str, hosts: Sequence[str], *, asked: bool) -> Inventory
             raise InventoryError(
                 "",
                 f"{path}: no such inventory",
-                hint=f"{VARIABLE} in the environment names it: set it anew, or `unset {VARIABLE}`",
+                hint=f"{VARIABLE} in the environment names it: correct it, or `unset {VARIABLE}`",
             )
         return load.read_file(path)
     return load.read_text(_standard_input())

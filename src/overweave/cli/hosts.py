@@ -127,7 +127,7 @@ def remove_host(
     progress = Progress()
     if dead:
         _refuse_none(rest, wanted_host)
-        progress(wanted_host.name, "does it answer by ssh?")
+        progress(wanted_host.name, "checking whether it answers over ssh")
         _refuse_alive(c, wanted, wanted_host)
     among = rest if dead else replace(rest, hosts=(*rest.hosts, wanted_host)) if known is None else wanted
     with start(c, "remove-host", hosts, dry_run, yes, json, progress, among=among) as run:

@@ -72,7 +72,7 @@ def init(
         raise UsageError(f"{path}: {e.strerror}", hint="name a file that can be written") from e
     count = len(wanted.hosts)
     terminal.console().print(
-        f"{path}: {count} host{'s' * (count > 1)}; what is in the way: `fab preflight --inventory {path}`"
+        f"{path}: {count} host{'s' * (count > 1)}; check them with `fab preflight --inventory {path}`"
     )
 
 

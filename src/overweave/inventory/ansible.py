@@ -231,7 +231,7 @@ def _ssh_settings(where: str, variables: Mapping[str, Any]) -> dict[str, Any]:
                 if isinstance(value, str) and COMMENT.search(value):
                     raise InventoryError(
                         f"{where}.{name}",
-                        f"is '{one_line(value, 100)}': below [GROUP:vars], Ansible takes a comment behind a "
+                        f"is '{one_line(value, 100)}': below [GROUP:vars], Ansible takes a comment after a "
                         "value for a part of it",
                         hint="write the comment on a line of its own",
                     )

@@ -44,7 +44,7 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> Fleet:
         refuse_unknown(f"groups.{group}", names, tuple(wanted.hosts))
     _refuse_other_backends(hosts, wanted)
     servers = ("store", [host.name for host in hosts if host.store])
-    _refuse_count("store.servers", wanted.store.servers, hosts, servers, "carry the store")
+    _refuse_count("store.servers", wanted.store.servers, hosts, servers, "run the store")
     _refuse_own_store_settings(hosts, wanted.store)
     archives = {}
     for image, spec in wanted.images.archives.items():
@@ -140,7 +140,11 @@ def _refuse_own_store_settings(hosts: Sequence[Host], wanted: GivenStore) -> Non
     ours = {"servers", "options", "backup", "image", "port", "tls", "run_as"}
     misplaced = sorted(wanted.model_fields_set & ours)
     for name in misplaced:
-        hint = "give the port behind the address" if name == "port" else f"remove `{name}`, or `external`"
+        hint = (
+            "write the port after the address: HOST:PORT"
+            if name == "port"
+            else f"remove `{name}`, or `external`"
+        )
         raise InventoryError(f"store.{name}", "is not for a store that somebody else runs", hint=hint)
     if marked := [host.name for host in hosts if host.store]:
         raise InventoryError(
@@ -173,7 +177,7 @@ def _refuse_other_backends(hosts: Sequence[Host], wanted: GivenInventory) -> Non
     if number and number % 2 == 0:
         raise InventoryError(
             "swarm.managers",
-            f"is {number}: an even number survives no more losses than one less",
+            f"is {number}: an even number tolerates no more failures than one less",
             hint=f"take {number - 1} or {number + 1}",
         )
 

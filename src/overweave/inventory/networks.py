@@ -214,7 +214,7 @@ def _refuse_other_drivers(at: str, network: GivenNetwork, fleet: Fleet) -> None:
             hint="give the subnet that the hosts share, as in [10.0.50.0/24]",
         )
     if network.shim and network.internal:
-        raise InventoryError(f"{at}.shim", "is a way out of an internal network", hint="remove one of them")
+        raise InventoryError(f"{at}.shim", "would give an internal network egress", hint="remove one of them")
     if network.shim and network.driver == MACVLAN and network.mode not in (None, "bridge"):
         raise InventoryError(
             f"{at}.shim", f"reaches nobody in mode {network.mode}", hint="remove it, or `mode: bridge`"

@@ -287,7 +287,7 @@ def _hint_for_blank(text: str, model: type[BaseModel]) -> str:
     match = re.match(r"(\w+)[:=](.+)", text)
     if match is None or match[1] not in model.model_fields:
         return ""
-    return f"put a colon and a blank behind the key: `{match[1]}: {one_line(match[2], 60)}`"
+    return f"put a colon and a space after the key: `{match[1]}: {one_line(match[2], 60)}`"
 
 
 def _nearest(key: str, location: tuple[int | str, ...]) -> str:

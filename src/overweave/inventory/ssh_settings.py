@@ -30,7 +30,7 @@ def settings_of(
     except FileNotFoundError:
         raise InventoryError(
             "",
-            "what this says to ssh only ssh can tell, and there is no program 'ssh'",
+            "only ssh can interpret this, and there is no program 'ssh'",
             hint="apt-get install openssh-client",
         ) from None
     except UsageError as e:

@@ -28,7 +28,7 @@ def list_networks(session: Session, *, network: str = "", devices: bool = False)
     Raises `UsageError` if no host has the network.
     """
     names = session.fleet.names
-    session.progress("", f"looking at the networks of {len(names)} host{'s' * (len(names) > 1)}")
+    session.progress("", f"inspecting the networks of {len(names)} host{'s' * (len(names) > 1)}")
     outcome = each(
         names, lambda n: facts.gather_networks(session.hosts[n], devices=devices), cancel=session.cancel
     )

@@ -48,7 +48,7 @@ def after_an_upgrade(facts: FleetFacts, host: HostFacts) -> str:
     engines = [other.engine for other in facts.hosts.values() if isinstance(other.engine, Engine)]
     if not backend_of(facts.fleet).checks.can_migrate(facts.fleet) or all(map(lacks_a_store, engines)):
         anew = "`fab destroy-overlay`, then `fab deploy-overlay --backend swarm`"
-        return f"{DOCKER_20_10_AGAIN}; if you can't, make the overlay anew in a swarm: {anew}"
+        return f"{DOCKER_20_10_AGAIN}; if you can't, recreate the overlay in a swarm: {anew}"
     return f"{DOCKER_20_10_AGAIN}; {OTHER_WAYS_OUT}"
 
 

@@ -38,7 +38,7 @@ def gather_facts(session: Session) -> FleetFacts:
 
     Also updates the session with what the hosts say about the store or the swarm.
     """
-    session.progress("", "looking at all hosts")
+    session.progress("", "gathering facts")
     hosts = _gather_hosts(session)
     session.fleet = settle_tunnel(with_backend(session.fleet, hosts, session.progress), hosts)
     return backend_of(session.fleet).gather(session, hosts)

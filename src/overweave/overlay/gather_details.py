@@ -30,7 +30,7 @@ HANDSHAKE_SECONDS = 5
 
 def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
     """What preflight needs to know beyond `look`: the hosts' own state, and the paths between them."""
-    session.progress("", "looking at what would break, on all hosts and between them")
+    session.progress("", "running preflight checks, on all hosts and between them")
     machines = meanwhile(partial(gather_machines, session, facts))
     facts = backend_of(session.fleet).gather_details(session, facts)
     facts = replace(_with_paths(session, facts), machines=machines())

@@ -113,7 +113,7 @@ SIGNATURES = (
     ),
     Signature(
         r"https?://([0-9.]+):\d+/v1/kv[^ ]* proxyconnect tcp: dial tcp ([0-9.]+:\d+)",
-        "the engine goes to its store at {0} by way of a proxy, {1}",
+        "the engine goes to its store at {0} through a proxy, {1}",
         "add {0} to NO_PROXY where docker.service gets HTTP_PROXY from, then `systemctl restart docker`",
         "moby#23666",
         over=f"{STORE_ANSWERS}|{LATELY}",
@@ -234,7 +234,7 @@ SIGNATURES = (
     Signature(
         r"(?:[Ss]tart request repeated too quickly|start-limit-hit)",
         "systemd gave up: the unit was started too often in a short time",
-        "fix what stands above that line, then `systemctl reset-failed docker; systemctl start docker`",
+        "fix what is logged above that line, then `systemctl reset-failed docker; systemctl start docker`",
         over=STARTED,
     ),
 )

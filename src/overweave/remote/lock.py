@@ -254,13 +254,13 @@ NEWS = {
     "ending": "a run that died is still rolling back its changes",
     "restart": "a run that died is still restarting the engine",
     "slow": "warning: the engine restart of a run that died has not ended; see `journalctl -u docker`",
-    "back": "taking back the unfinished changes of a run that died",
-    "stuck": "warning: some changes of a run that died could not be taken back; the next run tries again",
-    "left": "warning: a run that died left unfinished changes; the next deployment takes them back first",
+    "back": "rolling back the unfinished changes of a run that died",
+    "stuck": "warning: some changes of a run that died could not be rolled back; the next run tries again",
+    "left": "warning: a run that died left unfinished changes; the next deployment rolls them back first",
 }
 ANSWER = ("answer whether another run has locked it", SILENCE_SECONDS)
 TASKS = {
-    "back": ("take back the changes of a run that died", TAKE_BACK_SECONDS),
+    "back": ("roll back the changes of a run that died", TAKE_BACK_SECONDS),
     "ending": ("finish the rollback", TAKE_BACK_SECONDS),
     "restart": ("finish the restart", TAKE_BACK_SECONDS),
 }

@@ -87,7 +87,7 @@ def test_an_inventory_of_the_environment_that_is_gone_is_told_to_be_from_there(t
         choice.fleet([])
     assert str(caught.value) == (
         f"{tmp_path}/gone.yml: no such inventory\n"
-        "  -> OVERWEAVE_INVENTORY in the environment names it: set it anew, or `unset OVERWEAVE_INVENTORY`"
+        "  -> OVERWEAVE_INVENTORY in the environment names it: correct it, or `unset OVERWEAVE_INVENTORY`"
     )
 
 

@@ -166,7 +166,7 @@ def test_relative_paths_start_at_the_folder_of_the_file(tmp_path):
         (
             "hosts: {a: {store: true}, b: {store: true}}\nstore: {servers: 1}",
             "store.servers: is 1, and 2 hosts are marked with `store: true`: a, b\n"
-            "  -> mark fewer hosts, or leave `servers` out: the marked hosts carry the store then",
+            "  -> mark fewer hosts, or leave `servers` out: the marked hosts run the store then",
         ),
         ("hosts: {a: , b: }\nstore: {servers: 3}", "store.servers: is 3, and there are 2 hosts"),
         ("hosts: {a: }\nstore: {servers: 2}", "store.servers: input should be 1, 3 or 5, not 2"),
@@ -565,7 +565,8 @@ def test_a_store_that_somebody_else_runs():
         ),
         (
             "{external: 10.0.0.1, port: 8501}",
-            "store.port: is not for a store that somebody else runs\n  -> give the port behind the address",
+            "store.port: is not for a store that somebody else runs\n  -> write the port after the "
+            "address: HOST:PORT",
         ),
     ],
 )
@@ -656,7 +657,7 @@ def test_a_network_of_a_swarm_can_be_encrypted():
         ("swarm: {managers: 5}", "swarm.managers: is 5, and there are 3 hosts"),
         (
             "swarm: {managers: 2}",
-            "swarm.managers: is 2: an even number survives no more losses than one less\n  -> take 1 or 3",
+            "swarm.managers: is 2: an even number tolerates no more failures than one less\n  -> take 1 or 3",
         ),
         ("swarm: {managers: 9}", "swarm.managers: input should be less than or equal to 7, not 9"),
         ("swarm: {managers: 0}", "swarm.managers: input should be greater than or equal to 1, not 0"),

@@ -129,7 +129,7 @@ REFUSED = [
     ),
     (
         f"{LAN}[10.0.0.0/24], shim: true, internal: true",
-        f"{AT}.shim: is a way out of an internal network\n  -> remove one of them",
+        f"{AT}.shim: would give an internal network egress\n  -> remove one of them",
     ),
     (
         f"{LAN}[10.0.0.0/24], shim: true, hosts: [a]",

@@ -255,12 +255,11 @@ def test_a_section_without_anything_in_it_is_as_none():
         (
             "hosts:\n  web1:\n    port:22\n",
             "line 2: hosts.web1: must be a mapping, not 'port:22'"
-            "\n  -> put a colon and a blank behind the key: `port: 22`",
+            "\n  -> put a colon and a space after the key: `port: 22`",
         ),
         (
             "hosts:\n  web1: {user: ops,port:22}\n",
-            "line 2: hosts.web1.port:22: unknown key"
-            "\n  -> put a colon and a blank behind the key: `port: 22`",
+            "line 2: hosts.web1.port:22: unknown key\n  -> put a colon and a space after the key: `port: 22`",
         ),
         (
             "hosts:\n  web1:\n    address: 192.0.2.011\n",

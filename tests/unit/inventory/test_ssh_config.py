@@ -131,6 +131,5 @@ def test_where_there_is_no_ssh_it_is_told(tmp_path, monkeypatch):
     with pytest.raises(UsageError) as caught:
         parse_fleet("Host web1\n")
     assert str(caught.value) == (
-        "what this says to ssh only ssh can tell, and there is no program 'ssh'\n"
-        "  -> apt-get install openssh-client"
+        "only ssh can interpret this, and there is no program 'ssh'\n  -> apt-get install openssh-client"
     )

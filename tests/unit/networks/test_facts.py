@@ -70,7 +70,7 @@ def test_it_is_one_round_trip_and_devices_are_asked_for_on_demand():
 
 
 STOPPED = "its engine does not run: `systemctl status docker` there says why"
-AWAY = "did not tell its networks within 10 s: is its store away? `fab store-status` shows it"
+AWAY = "did not list its networks within 10 s: is its store away? `fab store-status` shows it"
 
 
 @pytest.mark.parametrize(
@@ -80,9 +80,9 @@ AWAY = "did not tell its networks within 10 s: is its store away? `fab store-sta
         ({"networks": (124, "", "")}, (f"its engine {AWAY}",)),
         (
             {"networks": (1, "", "Cannot connect to the Docker daemon\nat unix:///\x1b[31m")},
-            ("its engine does not tell its networks: Cannot connect to the Docker daemon at unix:/// [31m",),
+            ("its engine does not list its networks: Cannot connect to the Docker daemon at unix:/// [31m",),
         ),
-        ({"networks": (127, "", "")}, ("its engine does not tell its networks: exit code 127",)),
+        ({"networks": (127, "", "")}, ("its engine does not list its networks: exit code 127",)),
         (
             {"containers": "{}\nMARK\nMARK\n"},
             ("the engine's answer about its containers can't be read: KeyError: 'Id'",),
@@ -96,11 +96,11 @@ AWAY = "did not tell its networks within 10 s: is its store away? `fab store-sta
         ),
         (
             {"links": (127, "", "sh: 1: ip: not found\n")},
-            ("its network namespaces could not be looked at: sh: 1: ip: not found",),
+            ("its network namespaces could not be inspected: sh: 1: ip: not found",),
         ),
         (
             {"links": ""},
-            ("its network namespaces could not be looked at: the host's own is not in the answer",),
+            ("its network namespaces could not be inspected: the host's own is not in the answer",),
         ),
     ],
 )

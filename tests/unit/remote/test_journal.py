@@ -45,7 +45,7 @@ LINES = {
     ),
     'msg="discovery error: Get \\"http://10.96.90.11:8500/v1/kv/docker/nodes?consistent=\\": proxyconnect '
     'tcp: dial tcp 10.96.90.12:3128: connect: connection refused"': (
-        "the engine goes to its store at 10.96.90.11 by way of a proxy, 10.96.90.12:3128 (moby#23666)"
+        "the engine goes to its store at 10.96.90.11 through a proxy, 10.96.90.12:3128 (moby#23666)"
     ),
     'desc = "transport: Error while dialing dial tcp 10.96.91.11:2377: connect: connection refused"': (
         "the engine does not reach the swarm's manager at 10.96.91.11:2377"

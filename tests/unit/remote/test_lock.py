@@ -220,7 +220,7 @@ def test_what_a_run_before_the_last_boot_left_is_taken_back_first(fleet):
     notes = noted(fleet, "a")
     with fleet.hold("a"):
         assert not notes.exists()
-    assert fleet.said == ["taking back the unfinished changes of a run that died"]
+    assert fleet.said == ["rolling back the unfinished changes of a run that died"]
 
 
 def test_what_a_run_that_goes_on_has_noted_stays(fleet):
@@ -285,7 +285,7 @@ def test_one_who_only_looks_leaves_what_a_dead_run_left(fleet):
         pass
     assert notes.exists()
     assert fleet.said == [
-        "warning: a run that died left unfinished changes; the next deployment takes them back first"
+        "warning: a run that died left unfinished changes; the next deployment rolls them back first"
     ]
 
 
@@ -296,8 +296,8 @@ def test_what_can_not_be_taken_back_is_told(fleet):
     with fleet.hold("a"):
         pass
     assert fleet.said == [
-        "taking back the unfinished changes of a run that died",
-        "warning: some changes of a run that died could not be taken back; the next run tries again",
+        "rolling back the unfinished changes of a run that died",
+        "warning: some changes of a run that died could not be rolled back; the next run tries again",
     ]
 
 
@@ -341,7 +341,7 @@ def silent_from(fleet, clock, first):
 
 
 ANSWER = "answer whether another run has locked it"
-TAKE_BACK = "take back the changes of a run that died"
+TAKE_BACK = "roll back the changes of a run that died"
 
 
 @pytest.mark.parametrize(

@@ -146,7 +146,7 @@ STEPS = [
     ),
     (
         ResizeIngress("h", "w", 1420),
-        "create the swarm's network for published ports anew, with MTU 1420",
+        "recreate the swarm's network for published ports, with MTU 1420",
         (),
         False,
     ),
@@ -333,13 +333,13 @@ STEPS = [
     (RemoveImage("h", "w", "x:1"), "remove image x:1", (), False),
     (
         MendRows("h", "w", "n", "1-abc", "vxlan0", (Row("10.0.0.2", "02:42", "10.9.9.1"),)),
-        "on network n: write rows of 10.0.0.2 (02:42) at 10.9.9.1",
+        "on network n: write the entries of 10.0.0.2 (02:42) at 10.9.9.1",
         (),
         False,
     ),
     (
         MendRows("h", "w", "n", "1-b", "vxlan0", (), ("10.0.0.3", "10.0.0.4"), (("m", "10.9.9.2"),) * 2),
-        "on network n: delete rows of 10.0.0.3, 10.0.0.4, m at 10.9.9.2 and 1 more",
+        "on network n: delete the entries of 10.0.0.3, 10.0.0.4, m at 10.9.9.2 and 1 more",
         (),
         False,
     ),

@@ -189,7 +189,7 @@ def write_certificate(fleet: Fleet, host: HostFacts, wanted: Secret | None) -> l
         why = "agents and engines know each other by certificates"
     elif current != wanted:
         same = fingerprint(current.reveal()) == fingerprint(wanted.reveal())
-        why = "it trusts other authorities than the fleet" if same else "it needs another certificate"
+        why = "its CA differs from the fleet's" if same else "it needs another certificate"
     # etcd reads its certificate for each connection.
     reload = not fleet.store.in_etcd and (current is not None or store_agent.find_part(host) is not None)
     return [

@@ -314,16 +314,12 @@ def _problems_of_etcd(state: StoreState, answers: EtcdAnswers) -> Iterator[str]:
 def _even(state: StoreState) -> Iterator[str]:
     voters = sum(server.voter for server in state.servers)
     if voters and voters % 2 == 0:
-        yield f"{voters} servers vote: that survives no more failures than {voters - 1} servers would"
+        yield f"{voters} servers vote: they tolerate no more failures than {voters - 1}; use an odd number"
 
 
 def _expiring(state: StoreState, now: datetime | None) -> Iterator[str]:
     for certificate in state.certificates:
-        name = (
-            f"the certificate of {certificate.host}"
-            if certificate.host
-            else "the certificate of the authority"
-        )
+        name = f"the certificate of {certificate.host}" if certificate.host else "the certificate of the CA"
         if certificate.ends is None:
             yield f"{name} does not work"
         elif now and certificate.ends <= now + timedelta(days=RENEW_DAYS):

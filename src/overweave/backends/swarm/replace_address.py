@@ -20,9 +20,7 @@ from overweave.remote.steps import Plan
 from . import rejoin
 from .managers import manager_of, running_engine
 
-COST = (
-    "its containers run on, and are off the swarm's networks for some seconds; tasks of services start anew"
-)
+COST = "its containers run on, and are off the swarm's networks for some seconds; tasks of services restart"
 
 
 def make_plan(session: Session, facts: FleetFacts, name: str) -> Plan:

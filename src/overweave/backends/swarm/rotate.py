@@ -27,7 +27,7 @@ def certificates(facts: FleetFacts) -> Plan:
         )
     if swarm.cluster.external:
         raise Refused(
-            f"the certificates of this swarm come from an external authority, {swarm.cluster.external}",
+            f"the certificates of this swarm come from an external CA, {swarm.cluster.external}",
             hint="whoever runs it can rotate them: `docker swarm ca --rotate --external-ca … --ca-cert …`",
         )
     if silent := [node for node in swarm.nodes.values() if not node.ready]:

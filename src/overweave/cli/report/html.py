@@ -63,7 +63,7 @@ def _page_data(result: Matrix, at: datetime) -> dict[str, Any]:
         "version": __version__,
         "at": f"{at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC",
         "network": one_line(result.network),
-        "between": one_line("; ".join(filter(None, (result.between, result.without)))),
+        "between": one_line("; ".join(filter(None, (result.endpoints, result.without)))),
         "green": result.green,
         "seconds": finite(result.seconds) or 0,
         "median": finite(result.median),

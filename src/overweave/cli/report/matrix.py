@@ -152,7 +152,7 @@ def _headline(result: Matrix, not_asked: Sequence[str]) -> Text:
     asked = [pair for pair in result.pairs if pair.wanted]
     green = sum(pair.green for pair in asked)
     seconds = f" in {result.seconds:.1f} s" if result.seconds else ""
-    between = f", between {one_line(result.between, 100)}" if result.between else ""
+    between = f", between {one_line(result.endpoints, 100)}" if result.between else ""
     missing = were_not_asked([one_line(host, NAME) for host in not_asked])
     return Text.assemble(
         (
@@ -275,7 +275,7 @@ def _isolation_lines(result: Matrix) -> Iterator[Text]:
         yield Text(f"… and {len(broken) - SHOWN} more; all are in --json")
     if result.isolation and not broken:
         count = len(result.isolation)
-        yield Text(f"isolation: {count} {'try' if count == 1 else 'tries'}, and nothing was reached")
+        yield Text(f"isolation: ok ({count} {'probe was' if count == 1 else 'probes were'} blocked)")
 
 
 def _clear_lines(result: Matrix) -> Iterator[Text]:
@@ -320,7 +320,7 @@ def _outside_lines(result: Matrix) -> Iterator[Text]:
             yield Text(f"NOT REACHED: from {tried.source} to {tried.target}", style="bold red")
     must = [tried for tried in result.outside if tried.wanted]
     if must and all(tried.reached for tried in must):
-        yield Text(f"outside: all of {len(must)} tries reached the hosts' own addresses")
+        yield Text(f"outside: all {len(must)} probes reached the hosts' own addresses")
     others = [tried for tried in result.outside if not tried.wanted]
     for word, reached in (("reached", True), ("not reached", False)):
         pairs = [f"{t.source} to {t.target}" for t in others if t.reached is reached]

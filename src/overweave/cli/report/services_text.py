@@ -22,7 +22,7 @@ def services(result: ServiceProof) -> RenderableType:
     for host in result.hosts:
         table.add_row(Text(host, style="bold"), *(_cell(result.verdict(host, kind)) for kind in result.kinds))
     count = f"{result.passed} of {len(result.verdicts)}"
-    parts = [_summary(result, f"{count} ways to a service green on {result.network}")]
+    parts = [_summary(result, f"{count} paths to a service green on {result.network}")]
     for host, kind in result.red:
         verdict = result.verdict(host, kind)
         parts.append(_line(verdict, f"{host}  {kind}: {shown_detail(verdict)}"))
@@ -52,7 +52,7 @@ def _service(proven: Proven) -> Iterator[RenderableType]:
         (placed.service.name, "bold"), f": {count} task{'s' * (count != 1)}", port if proven.ways else ""
     )
     if proven.ways:
-        table = _table("way", "at", "", "from hosts", "the service sees")
+        table = _table("path", "at", "", "from hosts", "the service sees")
         for way in proven.ways:
             verdicts = way.checks.values()
             sees = some(address for addresses in way.seen_as.values() for address in addresses)

@@ -34,6 +34,8 @@ MOST_SECTIONS = 10
 """The most hosts whose different steps are shown."""
 MOST_EFFECTS = 5
 ADDRESS = re.compile(r"\d{1,3}(?:\.\d{1,3}){3}|[0-9a-f]{1,4}(?::[0-9a-f]{0,4}){2,7}")
+STAGE_LABELS = {"rows": "FDB and neighbour entries", "authority": "CA"}
+"""What is printed for titles of stages that JSON reports must keep."""
 
 
 def plan(result: Plan, order: Sequence[str]) -> RenderableType:
@@ -56,7 +58,8 @@ def _summary(result: Plan) -> Iterator[Text]:
     stopped = [
         f"{name} on {step.host}" for step in result.steps for name in step.restarts if name != "engine"
     ]
-    yield Text(f"plan, in this order: {', '.join(stage.title for stage in result.stages)}", style="bold")
+    titles = (STAGE_LABELS.get(stage.title, stage.title) for stage in result.stages)
+    yield Text(f"plan, in this order: {', '.join(titles)}", style="bold")
     yield Text(f"engines that restart: {named(engines) or 'none'}", style="yellow" if engines else "")
     yield Text(
         f"running containers that restart or stop: {listed(stopped) or 'none'}",

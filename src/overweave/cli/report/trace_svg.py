@@ -189,7 +189,7 @@ def _draw_node(node: Node, nodes: list[Node], *, lost: bool) -> Iterator[str]:
     bad = "" if hop.ok else " bad"
     at, middle = _anchor(node, nodes)
     words = x + (36 if at == x + 18 else 12)
-    kind = f'<tspan class="soft">{escaped(hop.kind, 20)}</tspan>'
+    kind = f'<tspan class="soft">{escaped(hop.kind.label, 20)}</tspan>'
     name = f'<tspan class="name{bad}">{escaped(hop.name, 26)}</tspan>'
     yield (
         f"<g><title>{escape(_tooltip(hop))}</title>"
@@ -217,7 +217,7 @@ def _fitting(hop: Hop) -> str:
 
 def _tooltip(hop: Hop) -> str:
     """The text that appears when the pointer is over a node."""
-    lines = [f"{hop.kind} {hop.name}", hop.what, _shows_line(hop), seen_words(hop)]
+    lines = [f"{hop.kind.label} {hop.name}", hop.what, _shows_line(hop), seen_words(hop)]
     lines += [f"BROKEN: {problem.seen}. {problem.fix}" for problem in hop.problems]
     return "\n".join(one_line(line, 400) for line in lines if line)
 

@@ -64,7 +64,7 @@ def _trace_lines(result: Trace, signs: Signs, width: int) -> Iterator[Text]:
     network = f", network {result.network} ({result.driver})" if result.network else ""
     yield Text.assemble((f"{result.source} -> {result.target}", "bold"), network)
     if result.stopped is not None:
-        yield _labelled("no way", result.stopped.seen, "bold red")
+        yield _labelled("no path", result.stopped.seen, "bold red")
         yield _labelled("fix", result.stopped.fix)
         yield from (_labelled("", f"{who}: {networks}") for who, networks in result.stopped.networks)
         return
@@ -223,7 +223,7 @@ def _border(space: Space | None, signs: Signs, width: int, *, top: bool, through
 def _hop(hop: Hop, signs: Signs, width: int, line: str) -> Iterator[Text]:
     inside = width - 4
     mark = (signs.ok, "green") if hop.ok else (signs.broken, "bold red")
-    title = Text.assemble(mark, " ", (str(hop.kind), ""), " ", (hop.name, "bold"))
+    title = Text.assemble(mark, " ", (hop.kind.label, ""), " ", (hop.name, "bold"))
     yield _boxed(title, signs, inside)
     details = [(hop.what, "dim"), ("  ".join(hop.shows).replace("->", signs.arrow), "")]
     details.append((seen_words(hop).replace("->", signs.arrow), "cyan"))
@@ -264,7 +264,7 @@ def _short(hop: Hop, signs: Signs) -> str:
     mark = "" if hop.ok else f"{signs.broken} "
     if hop.kind in (Kind.NEIGHBOUR, Kind.FORWARDING):
         shows = next(iter(hop.shows), "missing").removeprefix("-> ")
-        return f"{mark}{'row' if hop.kind is Kind.NEIGHBOUR else 'vtep'} {shows}"
+        return f"{mark}{'mac' if hop.kind is Kind.NEIGHBOUR else 'vtep'} {shows}"
     return f"{mark}{hop.name}"
 
 

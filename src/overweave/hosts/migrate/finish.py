@@ -40,5 +40,5 @@ def remove_stores(site: Site) -> Stage:
 def remove_notes(site: Site) -> Stage:
     """Remove the notes that the way back needs."""
     hosts = (name for name in site.fleet.names if site.state[name].note)
-    why = "without the store there is no way back"
+    why = "without the store there is no rollback"
     return Stage("notes", tuple(RemoveFile(name, why, MOVE) for name in hosts))

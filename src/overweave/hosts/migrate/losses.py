@@ -32,7 +32,7 @@ def refusals_for_losses(site: Site, swarm: SwarmFacts | None) -> list[Refused]:
         return []
     return [
         Refused(
-            f"the way back removes the swarm, and with it {'; '.join(losses)}",
+            f"the rollback removes the swarm, and with it {'; '.join(losses)}",
             hint="remove them first, or keep the swarm: `fab migrate --finish`",
         )
     ]

@@ -39,7 +39,7 @@ from .turn import Site, Turn
 
 HOLD = "overweave-hold"
 WHY = "the host moves to the swarm"
-NOTE = "an engine without its store forgets its networks, and the way back needs them"
+NOTE = "an engine without its store forgets its networks, and a rollback needs them"
 
 
 def to_swarm(site: Site, *, pool: str = "") -> tuple[Turn, ...]:

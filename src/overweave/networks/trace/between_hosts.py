@@ -40,7 +40,7 @@ def vxlan(at: Switch, far: Switch, network: Network, *, first: bool) -> Hop:
     problems = [*down(link, at.space), *unplugged(link, at)]
     if not link.up:
         # The kernel deletes them all, even permanent ones.
-        seen = f"{link.name} is down, and its neighbour rows went with it"
+        seen = f"{link.name} is down, and its neighbour entries went with it"
         problems[0] = replace(problems[0], seen=seen)
     if not first and other and (link.vni, link.port) != (other.vni, other.port):
         problems.append(
@@ -56,14 +56,16 @@ def vxlan(at: Switch, far: Switch, network: Network, *, first: bool) -> Hop:
 def neighbour(at: Switch, target: End) -> Hop:
     """The entry that answers ARP in place of the far container."""
     address, mac = target.endpoint.address, target.endpoint.mac
-    what = f"who has {address}? The vxlan device answers from this row, no broadcast goes out"
+    what = f"who has {address}? The vxlan device answers from this entry, no broadcast goes out"
     entries = [n for n in at.namespace.neighbours if n.address == address and n.mac] if at.namespace else []
     fix = enter(at.space, f"ip neigh replace {address} lladdr {mac} dev {_device(at)} nud permanent")
     problems = []
     if not entries:
-        problems.append(Problem(f"there is no row for {address}: {at.space.host} does not know its MAC", fix))
+        problems.append(
+            Problem(f"there is no entry for {address}: {at.space.host} does not know its MAC", fix)
+        )
     elif entries[0].mac != mac:
-        problems.append(Problem(f"the row says {entries[0].mac}, but {target.label} has {mac}", fix))
+        problems.append(Problem(f"the entry says {entries[0].mac}, but {target.label} has {mac}", fix))
     shows = (
         [f"{n.mac}", "permanent" if n.permanent else "learned"] if (n := next(iter(entries), None)) else []
     )
@@ -73,7 +75,7 @@ def neighbour(at: Switch, target: End) -> Hop:
 def forwarding(at: Switch, target: End, vtep: str, known: Mapping[str, str]) -> Hop:
     """The entry that names the far host. ``known`` are names of hosts by address."""
     mac = target.endpoint.mac
-    what = "which host has that MAC? This row names its VTEP, the other end of the tunnel"
+    what = "which host has that MAC? This entry names its VTEP, the other end of the tunnel"
     entries = at.namespace.forwarding if at.namespace else ()
     matching = [entry for entry in entries if entry.mac == mac and entry.vtep]
     vteps = sorted({entry.vtep for entry in matching})
@@ -82,10 +84,10 @@ def forwarding(at: Switch, target: End, vtep: str, known: Mapping[str, str]) -> 
     problems = []
     if not vteps:
         fix = enter(at.space, f"bridge fdb replace {mac} dev {device} dst {vtep} self permanent")
-        problems.append(Problem(f"there is no row for {mac}: the frame has nowhere to go", fix))
+        problems.append(Problem(f"there is no entry for {mac}: the frame has nowhere to go", fix))
     elif wrong:
         leads = ", ".join(f"{v} ({known[v]})" if v in known else v for v in wrong)
-        seen = f"the row leads to {leads}, but {target.container.name} is on {target.side.host} ({vtep})"
+        seen = f"the entry points to {leads}, but {target.container.name} is on {target.side.host} ({vtep})"
         if len(vteps) == len(wrong):
             fix = enter(at.space, f"bridge fdb replace {mac} dev {device} dst {vtep} self permanent")
         else:
@@ -93,7 +95,7 @@ def forwarding(at: Switch, target: End, vtep: str, known: Mapping[str, str]) -> 
         problems.append(Problem(seen, fix))
     elif not any(entry.permanent for entry in matching):
         fix = enter(at.space, f"bridge fdb replace {mac} dev {device} dst {vtep} self permanent")
-        seen = "the row was learned from a packet and expires after minutes; the engine made none"
+        seen = "the entry was learned from a packet and expires after minutes; the engine made none"
         problems.append(Problem(seen, fix))
     shows = [f"-> {v} ({known[v]})" if v in known else f"-> {v}" for v in vteps]
     return Hop(Kind.FORWARDING, at.space, mac, what, tuple(shows), tuple(problems))
@@ -102,7 +104,7 @@ def forwarding(at: Switch, target: End, vtep: str, known: Mapping[str, str]) -> 
 def leaving(side: Side, far: Side, vtep: str) -> Hop:
     """The host's own interface, by which the UDP packet leaves."""
     space = own_space(side)
-    what = f"the card of {side.host}: the UDP packet leaves by the route to {vtep}"
+    what = f"the interface of {side.host}: the UDP packet leaves by the route to {vtep}"
     route = side.routes.get(vtep) or RouteTo("", "", "", problem="the host was not asked")
     if route.problem or route.local:
         seen = f"no route to {vtep}: the kernel says {route.problem}"
@@ -130,7 +132,7 @@ def arriving(at: Switch, sender: str, vtep: str) -> Hop:
     """The far host's own interface, and its UDP socket. ``sender`` is the address that packets come from."""
     side = at.side
     space = own_space(side)
-    what = f"the card of {side.host}: its kernel takes UDP {side.port} for the vxlan device"
+    what = f"the interface of {side.host}: its kernel takes UDP {side.port} for the vxlan device"
     links = side.own.links if side.own else ()
     link = next((x for x in links if vtep in plain(_of_family(x, vtep))), None)
     if link is None:
@@ -151,7 +153,7 @@ def arriving(at: Switch, sender: str, vtep: str) -> Hop:
 def no_socket(at: Switch) -> Iterator[Problem]:
     # A vxlan device that is down has no socket; its own hop reports that.
     if at.side.port not in at.side.listens and at.vxlan and at.vxlan.up:
-        fix = f"restart the engine of {at.side.host}, or make the network anew"
+        fix = f"restart the engine of {at.side.host}, or recreate the network"
         yield Problem(f"no socket takes UDP {at.side.port}", fix)
 
 

@@ -26,7 +26,9 @@ BETWEEN_HOSTS = (
     "open UDP {port} between the hosts, both ways: a firewall, a security group or a hypervisor between them "
     "drops it (moby#33416)"
 )
-AFTER_INTERFACE = "let UDP {port} in on {host}: its firewall drops what its card has received (moby#33416)"
+AFTER_INTERFACE = (
+    "let UDP {port} in on {host}: its firewall drops what its interface has received (moby#33416)"
+)
 
 
 def network_of(source: End, target: End) -> Network:
@@ -129,7 +131,8 @@ def with_echoes(trace: Trace, echo: Echo, back: Echo) -> Trace:
 def after_lookup(before: Trace, after: Trace) -> Trace:
     """The later trace, where packets have arrived. An entry that the first packet brought is only a note."""
     late_entries = dict.fromkeys(
-        f"{hop.space.host} had no {hop.kind} {hop.name} until a packet asked for it: its engine looked it up"
+        f"{hop.space.host} had no {hop.kind.label} {hop.name} until a packet asked for it: its "
+        "engine looked it up"
         for old, new in zip(before.ways, after.ways, strict=False)
         for hop, now in zip(old.hops, new.hops, strict=False)
         if not hop.ok and now.ok
@@ -222,7 +225,7 @@ def _lost(path_hops: tuple[Hop, ...], at: int, before: int | None, port: int, wh
             )
         return Problem(
             f"requests arrive at {hop.name}, but no reply leaves: the container does not answer echoes, or "
-            "its way back leads elsewhere",
+            "its return route leads elsewhere",
             f"`nsenter --net={hop.space.path} sh -c 'ip route; iptables -S'` on {hop.space.host}",
         )
     last = path_hops[before]

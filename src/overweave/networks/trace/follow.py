@@ -26,7 +26,7 @@ def follow(
 ) -> Trace:
     """``result`` with the paths on the first of the ``shared`` networks."""
     endpoint, *others = shared
-    session.progress("", f"reading the way on network {endpoint.network}")
+    session.progress("", f"reading the path on network {endpoint.network}")
     pair = gather_ends(session, ends, endpoint.network_id)
     network = network_of(*pair)
     if network.driver not in FOLLOWED:

@@ -29,6 +29,11 @@ class Kind(StrEnum):
     NAME = "name"
     VIRTUAL = "virtual address"
 
+    @property
+    def label(self) -> str:
+        """What is printed. The value is what JSON reports have."""
+        return {Kind.NEIGHBOUR: "neighbour entry", Kind.FORWARDING: "FDB entry"}.get(self, self.value)
+
 
 @dataclass(frozen=True)
 class Network:
@@ -103,7 +108,7 @@ class Hop:
 
     @property
     def where(self) -> str:
-        return f"{self.space.host}, {self.space.name}: {self.kind} {self.name}"
+        return f"{self.space.host}, {self.space.name}: {self.kind.label} {self.name}"
 
     def with_problem(self, problem: Problem) -> Hop:
         return replace(self, problems=(*self.problems, problem))

@@ -35,8 +35,8 @@ def container(end: End, *, first: bool) -> Hop:
 def interface(end: End, other: End, *, first: bool) -> Hop:
     """A container's end of its veth pair. ``first``: the packet leaves by it, and needs a route."""
     space, link = sandbox_space(end), end.link
-    what = "its network card: one end of a veth pair, a cable in software"
-    again = f"`docker restart {end.container.name}` on {space.host} makes it anew"
+    what = "its interface: one end of a veth pair, a cable in software"
+    again = f"`docker restart {end.container.name}` on {space.host} recreates it"
     if link is None:
         seen = f"no interface has the MAC {end.endpoint.mac} or the address {end.endpoint.address}"
         return Hop(Kind.INTERFACE, space, "(none)", what, (), (Problem(seen, again),))
@@ -68,7 +68,7 @@ def port(at: Switch, end: End) -> Hop:
         return Hop(Kind.VETH, at.space, "(unknown)", what)
     if link is None:
         seen = f"the other end of {eth.name} is not in {at.space.name}"
-        fix = f"`docker restart {end.container.name}` on {at.space.host} makes the pair anew"
+        fix = f"`docker restart {end.container.name}` on {at.space.host} recreates the pair"
         return Hop(Kind.VETH, at.space, "(none)", what, (), (Problem(seen, fix),))
     # If one end is down, both ends lose their carrier: report only the one that is down.
     problems = [*down(link, at.space, carrier=eth.up), *unplugged(link, at)]

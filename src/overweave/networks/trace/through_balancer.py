@@ -27,7 +27,7 @@ class BalancerSandbox(ContainerFact):
 
 
 def restart(host: str) -> str:
-    return f"`systemctl restart docker` on {host} makes it anew, and stops the containers there"
+    return f"`systemctl restart docker` on {host} recreates it, and stops the containers there"
 
 
 def name_hop(client: End, service: Service, resolved: Collection[str]) -> Hop:

@@ -67,7 +67,9 @@ def _underlay_hop(side: Side, other: Side, *, outgoing: bool) -> Iterator[Hop]:
     if peer is None or running is None or route is None:
         return
     space = own_space(side)
-    what = f"the card of {side.host}: only the encrypted packet {'leaves' if outgoing else 'arrives'} here"
+    what = (
+        f"the interface of {side.host}: only the encrypted packet {'leaves' if outgoing else 'arrives'} here"
+    )
     link = side.own.link(route.device) if side.own else None
     if link is None:
         problem = Problem(f"no route to {peer.at}", f"see `ip route get {peer.at}` on {side.host}")

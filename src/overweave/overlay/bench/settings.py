@@ -62,7 +62,7 @@ def left_alone(link: LinkSettings) -> Iterator[str]:
     if not PLAIN.fullmatch(link.interface):
         yield f"a unit can't name interface {link.interface}: give it a name of letters and digits"
     if _off_on_purpose(link):
-        yield f"offloads of {link.interface} stay off: its card may compute wrong checksums (moby/moby#41775)"
+        yield f"offloads of {link.interface} stay off: its NIC may compute wrong checksums (moby/moby#41775)"
     for kind, _, _ in _commands(link):
         if kind in link.tuned:
             yield f"what {UNITS[kind]} had set is lost: `systemctl restart {UNITS[kind]}` sets it again"

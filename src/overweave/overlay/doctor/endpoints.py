@@ -57,7 +57,7 @@ def macs(live: Live, places: Places) -> list[Fault]:
             continue
         who = " and ".join(f"{p.attachment.container} on {p.host}" for p in holders)
         seen = f"{mac} on {holders[0].attachment.network_name} is the MAC of {who}"
-        matters = "packets for one of them go to the other; their rows were not checked"
+        matters = "packets for one of them go to the other; their FDB entries were not checked"
         fix = "recreate one of them without `--mac-address`"
         faults.append(Fault(error("endpoints.mac", seen, matters=matters, fix=fix)))
     return faults

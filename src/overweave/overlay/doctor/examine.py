@@ -48,7 +48,7 @@ def examine(session: Session) -> tuple[Checkup, Live]:
 
     first_pass, relays = faults(live), relays_of(live.facts)
     if any(fault.moment and _needs_recheck(fault) for fault in folded(first_pass, relays)):
-        session.progress("", "something looks wrong: look again")
+        session.progress("", "found a problem: checking again whether it lasts")
     found = lasting(first_pass, again, session.clock, relays)
     more = of_hanging_hosts(session, live.facts, besides=(fault.finding for fault in found))
     found = folded((*found, *map(Fault, more)), relays)
@@ -86,7 +86,7 @@ def gather_all(session: Session, *, quiet: bool = False) -> Live:
     facts = gather_facts(session)
     backend = backend_of(session.fleet)
     if not quiet:
-        session.progress("", f"looking at the containers, the rows and the {backend.noun}'s records")
+        session.progress("", f"inspecting the containers, the FDB and the {backend.noun}'s records")
     hosts = each(
         session.fleet.names,
         lambda name: live.gather_overlay(

@@ -187,7 +187,7 @@ class _NamespaceEntries:
         if write:
             which = f"{places[0].attachment.container} on {places[0].host} ({write[0].address})"
             more = f" and {len(write) - 1} more" if len(write) > 1 else ""
-            seen = f"no neighbour row yet on {self._network} for {which}{more}"
+            seen = f"no neighbour entry yet on {self._network} for {which}{more}"
             yield self._fault("rows.neighbour", seen, ASKS, *{p.host for p in places}, write=write)
 
     def _of_remote(self, place: Place) -> Iterable[Fault]:
@@ -197,18 +197,16 @@ class _NamespaceEntries:
         neighbour, leads = self._neighbours.get(attachment.address), self._forwarding.get(attachment.mac, {})
         wrong = tuple((attachment.mac, vtep) for vtep in leads if vtep != place.vtep)
         if neighbour is not None and neighbour.mac != attachment.mac:
-            seen = f"the neighbour row for {what} has the MAC {neighbour.mac}, not {attachment.mac}"
+            seen = f"the neighbour entry for {what} has the MAC {neighbour.mac}, not {attachment.mac}"
             matters = "packets for it go to another container or nowhere"
             yield self._fault("rows.mac", seen, matters, write=write)
         if neighbour is not None and not leads:
-            yield self._fault(
-                "rows.forwarding", f"no forwarding row for {what}", NOWHERE, place.host, write=write
-            )
+            yield self._fault("rows.forwarding", f"no FDB entry for {what}", NOWHERE, place.host, write=write)
         elif neighbour is not None and not any(leads.values()):
-            seen = f"the forwarding row for {what} is only a temporary one"
+            seen = f"the FDB entry for {what} is only a temporary one"
             yield self._fault("rows.forwarding", seen, f"in a few minutes {NOWHERE}", write=write)
         if wrong:
-            seen = f"the forwarding row for {what} leads to {wrong[0][1]}, not to {place.vtep}"
+            seen = f"the FDB entry for {what} leads to {wrong[0][1]}, not to {place.vtep}"
             yield self._fault("rows.vtep", seen, ELSEWHERE, write=write, drop_forwarding=wrong)
 
     def _of_local(self, place: Place) -> Iterable[Fault]:
@@ -220,7 +218,7 @@ class _NamespaceEntries:
         )
         if away:
             what = f"{attachment.container} on this host itself ({attachment.address} on {self._network})"
-            seen = f"a forwarding row for {what} leads to {away[0][1]}"
+            seen = f"an FDB entry for {what} leads to {away[0][1]}"
             matters = "containers beside it reach another host, or nobody (moby#52661)"
             neighbour = (attachment.address,) if attachment.address in self._neighbours else ()
             yield self._fault("rows.vtep", seen, matters, drop_neighbours=neighbour, drop_forwarding=away)
@@ -243,9 +241,11 @@ class _NamespaceEntries:
         for address, neighbour in self._neighbours.items():
             if neighbour.permanent and address not in known and neighbour.mac not in away:
                 rows = nobodys.pop(neighbour.mac, ())
-                yield left_over(f"{'rows' if rows else 'a neighbour row'} for {address}", rows)
+                yield left_over(
+                    f"{'neighbour and FDB entries' if rows else 'a neighbour entry'} for {address}", rows
+                )
         for mac, rows in nobodys.items():
-            yield left_over(f"a forwarding row for {mac}", rows)
+            yield left_over(f"an FDB entry for {mac}", rows)
 
     def _fault(
         self,
@@ -268,5 +268,5 @@ class _NamespaceEntries:
             drop_forwarding,
         )
         tell = note if check == "rows.neighbour" else error
-        fix = "`fab repair` writes it anew" if write else "`fab repair` deletes it"
+        fix = "`fab repair` rewrites it" if write else "`fab repair` deletes it"
         return Fault(tell(check, seen, matters=matters, fix=fix, host=self._host).about(others), (step,))

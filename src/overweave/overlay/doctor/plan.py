@@ -132,7 +132,9 @@ def _by_namespace(steps: Iterable[MendRows]) -> tuple[MendRows, ...]:
     return tuple(
         MendRows(
             host=group[0].host,
-            why=group[0].why if len(group) == 1 else f"{len(group)} faults in the rows, as {group[0].why}",
+            why=group[0].why
+            if len(group) == 1
+            else f"{len(group)} wrong or missing entries, such as {group[0].why}",
             network=group[0].network,
             namespace=namespace,
             device=device,

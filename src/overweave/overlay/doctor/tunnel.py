@@ -172,6 +172,6 @@ def _silent(host: HostFacts, other: HostFacts, endpoint: str) -> Finding:
         "tunnel.handshake",
         f"no handshake with {other.name} at {endpoint} in the last three minutes",
         matters=CUT_OFF,
-        fix=f"let firewalls pass UDP to {endpoint}; {DEPLOY} looks for another way",
+        fix=f"let firewalls pass UDP to {endpoint}; {DEPLOY} looks for another path",
         host=host.name,
     ).about([other.name])

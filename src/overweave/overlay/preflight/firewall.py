@@ -244,7 +244,7 @@ def engine_chains(facts: FleetFacts) -> list[Finding]:
                     warning(
                         "firewall.forward",
                         "the engine leaves iptables alone, and the policy of FORWARD is DROP",
-                        matters="published ports and the way out of containers are dead (moby/moby#33416)",
+                        matters="published ports and egress from containers are dead (moby/moby#33416)",
                         fix="accept packets of docker0 and docker_gwbridge in FORWARD, or remove `iptables` "
                         "= false from the engine's settings",
                         host=name,
@@ -255,7 +255,7 @@ def engine_chains(facts: FleetFacts) -> list[Finding]:
                 warning(
                     "firewall.engine-chains",
                     "the engine's chains are gone from iptables",
-                    matters="published ports and the way out of containers are dead (moby/moby#50443, "
+                    matters="published ports and egress from containers are dead (moby/moby#50443, "
                     "firewalld/firewalld#503)",
                     fix="`systemctl restart docker`",
                     host=name,

@@ -14,6 +14,6 @@ def under_way(facts: FleetFacts) -> list[Finding]:
         error(
             "move.under-way",
             f"a move to a swarm is under way: {', '.join(names)}",
-            fix="`fab migrate --to swarm` continues it, `--finish` ends it, `--to consul` takes it back",
+            fix="`fab migrate --to swarm` continues it, `--finish` ends it, `--to consul` rolls it back",
         )
     ]

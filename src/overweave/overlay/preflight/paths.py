@@ -219,7 +219,7 @@ HOW = {
     "silent": "no answer",
     "mute": "a connection that carries nothing",
     "ECONNREFUSED": "refused",
-    "EHOSTUNREACH": "rejected on the way (EHOSTUNREACH)",
+    "EHOSTUNREACH": "rejected on the path (EHOSTUNREACH)",
     "EPERM": "forbidden by the sender's own firewall (EPERM)",
 }
 
@@ -229,7 +229,7 @@ def _where_to_open(pairs: PairFacts, group: Group, port: Port, forbidden: bool) 
     where = (
         "the sender's own firewall drops it, by a rule that could not be judged"
         if forbidden
-        else "look at what filters between the hosts, such as a security group"
+        else "check what filters between the hosts, such as a security group"
     )
     if not group.peer:
         return f"open {port} {f'for {group.host}' if group.host else 'between the hosts'}: {where}"

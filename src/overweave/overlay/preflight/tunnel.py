@@ -133,7 +133,7 @@ def ways(facts: FleetFacts) -> list[Finding]:
     findings = [
         warning(
             "tunnel.measured",
-            f"the way to and from it was not measured: {why}",
+            f"the path to and from it was not measured: {why}",
             matters="a firewall between the hosts would be seen only when they don't greet each other",
             host=name,
         )

@@ -58,7 +58,7 @@ def _why(matrix: Matrix) -> str:
     if _all_causes_in(matrix, LATE):
         return "some hosts don't know yet where containers are"
     if _all_causes_in(matrix, WRONG_ROWS):
-        return "forwarding rows are wrong: repairing them"
+        return "FDB entries are wrong: repairing them"
     return "red right after the change"
 
 

@@ -15,11 +15,11 @@ LIMIT = 4 << 20
 """Bytes that are read from one host: 1000 peers need a tenth of it."""
 WORDS = {
     "ECONNREFUSED": "refused",
-    "EHOSTUNREACH": "no route to it, or no neighbour row",
+    "EHOSTUNREACH": "no route to it, or no neighbour entry",
     "ENETUNREACH": "no route to it",
     "ETIMEDOUT": "no answer",
     "ECONNRESET": "reset",
-    "EPERM": "a firewall on the way out forbids it",
+    "EPERM": "an egress firewall rule forbids it",
 }
 RCODES = {"rcode 3": "no such name", "rcode 2": "the resolver failed", "rcode 5": "refused"}
 

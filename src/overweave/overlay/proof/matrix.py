@@ -26,6 +26,8 @@ has that name also where a swarm uses another port."""
 ESP, WIREGUARD = "ESP", "WireGuard"
 """What may encrypt an overlay's packets between the hosts."""
 SLOW_FACTOR, SLOW_MILLISECONDS, SLOW_LOSS = 5.0, 10.0, 0.05
+ANCHORS = "containers that stand on the network"
+"""`Matrix.between` of a proof between the anchors, as JSON reports have it."""
 
 
 class Cell(StrEnum):
@@ -219,6 +221,11 @@ class Matrix:
         if self.green:
             return f"proven, {self.without}" if self.closed else "proven"
         return "NOT proven" if self.failed else f"nothing was proven between hosts: {self.alone}"
+
+    @property
+    def endpoints(self) -> str:
+        """`between` as it is printed."""
+        return "the anchor containers" if self.between == ANCHORS else self.between
 
     @property
     def without(self) -> str:

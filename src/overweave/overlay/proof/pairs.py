@@ -14,7 +14,7 @@ from . import agents, busybox, probes
 from .agents import Answers, Directed, ProbeEndpoint
 from .choice import Choice
 from .diagnose import causes
-from .matrix import HEAVY, Isolation, Matrix, Pair, Verdict, neighbours
+from .matrix import ANCHORS, HEAVY, Isolation, Matrix, Pair, Verdict, neighbours
 from .place import Place
 from .signs import Context
 from .tunnels import Tunnels, gather_namespaces
@@ -105,7 +105,7 @@ def prove(
         {host: tunnels.evidence(host) for host in hosts},
         seconds=clock.monotonic() - started,
         checks=choice.overlay,
-        between="containers that stand on the network" if on_anchors else "containers made for this proof",
+        between=ANCHORS if on_anchors else "containers made for this proof",
         left_out=left_out(chosen, choice),
         without_perl=tuple(sorted(answers.no_perl)),
         isolation=tuple(_isolation_results(hosts, avoid, answers)),

@@ -68,7 +68,7 @@ IN_CLEAR = {
         "clear",
         set(),
         seen="packets that should be encrypted leave in clear: the engine's rules for that are missing",
-        fix="`systemctl restart docker` there makes them anew. Before Docker 29.9.3, each reload of "
+        fix="`systemctl restart docker` there recreates them. Before Docker 29.9.3, each reload of "
         "firewalld can remove them",
         issues=("CVE-2026-115538",),
     ),
@@ -89,7 +89,7 @@ FOLLOWS = {
     "mtu": Outage.SIZE,
 }
 """The outage of a lower layer that shows the same signs as a rule."""
-LOSS_FIX = "look at load, cable and queues between {at_a} and {at_b}: `ip -s link`, `ethtool -S`"
+LOSS_FIX = "check load, cable and queues between {at_a} and {at_b}: `ip -s link`, `ethtool -S`"
 RULES = (
     rule(
         "silent-host",
@@ -107,7 +107,7 @@ RULES = (
         "underlay-dead",
         {"-udp", UNDERLAY_DEAD},
         seen="nothing passes on the underlay either",
-        fix="look at cable, switch, route and firewall between {at_a} and {at_b}",
+        fix="check cable, switch, route and firewall between {at_a} and {at_b}",
     ),
     rule(
         "vxlan-port",
@@ -134,7 +134,7 @@ RULES = (
         "gossip-split",
         {UNSEEN, "-udp"},
         seen="the gossip is split: their engines don't see each other",
-        fix="`fab repair` heals it without a restart",
+        fix="`fab repair` fixes it without a restart",
         issues=("moby#35807", "libnetwork#962"),
     ),
     rule(
@@ -147,30 +147,30 @@ RULES = (
         "row-wrong",
         {FDB_WRONG},
         but={"+udp"},
-        seen="the forwarding row leads to another host",
+        seen="the FDB entry points to another host",
         fix="`fab repair` writes the right one",
         issues=("moby#52661",),
     ),
     rule(
         "other-address",
         {FDB_WRONG, "+udp"},
-        seen="packets pass, but by a row that leads to another address than the host advertises",
-        fix="`fab status` shows what the engines advertise; `fab repair` writes the right row",
+        seen="packets pass, but the FDB entry points to an address that the host does not advertise",
+        fix="`fab status` shows what the engines advertise; `fab repair` writes the right entry",
         issues=("moby#17248",),
     ),
     rule(
         "row-missing",
         {FDB_MISSING},
         but={"+udp"},
-        seen="the forwarding row is missing",
-        fix="`fab repair` writes it; if names are missing too, `fab doctor` looks at the gossip",
+        seen="the FDB entry is missing",
+        fix="`fab repair` writes it; if names are missing too, `fab doctor` checks the gossip",
         issues=("moby#35807", "moby#52661"),
     ),
     rule(
         "row-missing",
         {"-udp", NO_NEIGHBOUR},
         but={BACK_FDB_WRONG, "-back u:udp-4789"},
-        seen="the neighbour row is missing, and the engine finds nobody who knows the address",
+        seen="the neighbour entry is missing, and the engine finds nobody who knows the address",
         fix="`fab repair` writes it",
         issues=("moby#35807",),
     ),
@@ -178,15 +178,15 @@ RULES = (
         "vxlan-swallowed",
         {"-udp", FDB_RIGHT, "+u:udp-4789"},
         but={BACK_FDB_WRONG, "+icmp", "-back u:udp-4789"},
-        seen="the rows are right, other VXLAN packets arrive, these don't: they come from another "
-        "address than the rows have, or a device on the way is down",
+        seen="the FDB entries are right, other VXLAN packets arrive, these don't: they come from another "
+        "address than the entries have, or a device on the path is down",
         fix="`fab doctor` names routes with another source address; `fab trace` shows the hop",
     ),
     rule(
         "vxlan-lost",
         {"-udp", FDB_RIGHT},
         but={BACK_FDB_WRONG, "+icmp", "-back u:udp-4789"},
-        seen="the rows are right and packets don't arrive",
+        seen="the FDB entries are right and packets don't arrive",
         fix="open UDP {vxlan} from {at_a} to {at_b}; `fab preflight` names the rule that drops it",
         issues=("moby#29979", "moby#33416"),
     ),
@@ -236,7 +236,7 @@ RULES = (
         "names",
         {"+icmp", "-dns"},
         seen="packets pass, the name does not resolve",
-        fix="`fab status` shows whether the store is reachable from {a}; `fab doctor` looks at the endpoints",
+        fix="`fab status` shows whether the store is reachable from {a}; `fab doctor` checks the endpoints",
         issues=("moby#19376",),
     ),
     replace(UNEXPLAINED, signs=frozenset({"-udp"}), but=frozenset({BACK_FDB_WRONG, "-back u:udp-4789"})),

@@ -94,7 +94,7 @@ def _measure_underlay(
 ) -> _Underlay:
     if not checks:
         return _Underlay()
-    session.progress("", "the underlay between the hosts")
+    session.progress("", "testing the underlay between the hosts")
     started = session.clock.monotonic()
     measured = measure_paths(session, facts, mtu=place.underlay_mtu)
     return _Underlay(

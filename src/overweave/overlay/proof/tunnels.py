@@ -81,9 +81,9 @@ class Tunnels:
         source, target = pair
         entry, evidence = self.rows[pair], self.evidence(source)
         if not entry:
-            return Verdict(False, "no forwarding row")
+            return Verdict(False, "no FDB entry")
         if evidence.sent > 0:
             return Verdict(entry == self.place.vteps[target], f"VNI {evidence.vni} to {entry}")
         late = not self.before[source].knows(self.endpoints[target].address)
-        why = ": the neighbour row came while it was checked" if late else ""
+        why = ": the neighbour entry appeared during the check" if late else ""
         return Verdict(False, f"no packet went through the vxlan device{why}")

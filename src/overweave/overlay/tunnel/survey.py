@@ -52,7 +52,7 @@ def gather_before_tunnel(session: Session, facts: FleetFacts) -> FleetFacts:
     for endpoints in candidates:
         routers = _routers(endpoints, addresses)
         if any((a, b) not in reached for b in routers for a in own.ends if a != b):
-            session.progress("", "looking for hosts behind routers")
+            session.progress("", "detecting hosts behind NAT routers")
             behind = _measure(session, facts, routers=routers)
             reached = _reached(facts, behind, {name: endpoints[name] for name in routers}) | reached
     unmeasured = {name: end.lost for name, end in own.ends.items() if end.lost}

@@ -87,7 +87,7 @@ def take_back(error: OverweaveError, world: World, done: Done) -> None:
         return
 
     def one(host: str) -> None:
-        world.progress(host, "take back the changes")
+        world.progress(host, "roll back the changes")
         started = world.clock.monotonic()
         writer = world.writers[host]
         try:
@@ -107,12 +107,12 @@ def take_back(error: OverweaveError, world: World, done: Done) -> None:
             error.also += _causes(error, world, hosts)
         outcome = each(hosts, one, cancel=world.cancel)
     if outcome.values:
-        error.also.append(f"changes taken back on {', '.join(outcome.values)}")
+        error.also.append(f"changes rolled back on {', '.join(outcome.values)}")
     for host, e in outcome.errors.items():
         error.also.append(
-            f"{host} is out of reach: it takes its changes back by itself when it notices that this "
+            f"{host} is out of reach: it rolls back its changes by itself when it notices that this "
             "connection "
             "is gone, or at its next boot"
             if isinstance(e, ConnectionProblem)
-            else f"NOT taken back: {e}"
+            else f"NOT rolled back: {e}"
         )

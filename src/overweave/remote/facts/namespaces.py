@@ -120,7 +120,7 @@ class Namespace:
         return all(link.master for link in self.links if link.kind == "veth")
 
     def knows(self, address: str) -> bool:
-        """Whether there is a neighbour row for a container's address."""
+        """Whether there is a neighbour entry for a container's address."""
         return any(n.address == address and n.mac for n in self.neighbours)
 
     def vtep_of(self, address: str, mac: str = "") -> str:
@@ -160,7 +160,7 @@ def all_of_host(result: Result, mark: str, host: str) -> dict[str, Namespace]:
     if not result.ok or HOST not in by_name:
         said = one_line(result.stderr.strip(), 200) or "the host's own is not in the answer"
         raise OverweaveError(
-            f"its network namespaces could not be looked at: {said}",
+            f"its network namespaces could not be inspected: {said}",
             host=host,
             hint="is iproute2 4.13 or later there, and nsenter?",
         )

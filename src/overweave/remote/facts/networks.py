@@ -103,7 +103,7 @@ def gather_networks(reader: Reader, *, devices: bool) -> HostNetworks:
     container_facts = _parse_answer(listed, "containers", problems, lambda: parse_containers(parts[0], name))
     if devices and HOST not in by_name:
         said = one_line(spaces[-1].stderr.strip(), 200) or "the host's own is not in the answer"
-        problems.append(f"its network namespaces could not be looked at: {said}")
+        problems.append(f"its network namespaces could not be inspected: {said}")
     return HostNetworks(
         host=name,
         networks=networks,
@@ -129,12 +129,12 @@ def _parse_answer(result: Result, what: str, problems: list[str], parse: Callabl
         problems.append(STOPPED)
     elif result.status in (124, 137):
         problems.append(
-            f"its engine did not tell its {what} within {SECONDS} s: is its store away? "
+            f"its engine did not list its {what} within {SECONDS} s: is its store away? "
             "`fab store-status` shows it"
         )
     else:
         said = one_line(result.stderr.strip(), 200) or f"exit code {result.status}"
-        problems.append(f"its engine does not tell its {what}: {said}")
+        problems.append(f"its engine does not list its {what}: {said}")
     return None
 
 

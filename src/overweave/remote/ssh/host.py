@@ -242,7 +242,7 @@ class SshHost:
         if last_line(said) != NO_WAY:
             return self._odd_shell(said)
         return ConnectionProblem(
-            f"there is no way to its engine's socket: {NO_WAY}", host=self._host.name, hint=INSTALL_PERL
+            f"cannot reach its engine's socket: {NO_WAY}", host=self._host.name, hint=INSTALL_PERL
         )
 
     def _break_off(self) -> None:

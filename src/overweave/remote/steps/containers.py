@@ -65,7 +65,7 @@ class RunContainer(HostStep):
                 if NO_PROGRAM in e.message:
                     e.hint = (
                         f"the image lacks that program. `docker rmi {self.spec['Image']}` on the host "
-                        "removes it, and the next run brings it anew"
+                        "removes it, and the next run brings it again"
                     )
                 raise
 

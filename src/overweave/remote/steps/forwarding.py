@@ -87,8 +87,8 @@ class MendRows(HostStep):
     def __str__(self) -> str:
         dropped = [*self.drop_neighbours, *map(" at ".join, self.drop_forwarding)]
         parts = [
-            *([f"write rows of {some(map(str, self.write))}"] if self.write else []),
-            *([f"delete rows of {some(dropped)}"] if dropped else []),
+            *([f"write the entries of {some(map(str, self.write))}"] if self.write else []),
+            *([f"delete the entries of {some(dropped)}"] if dropped else []),
         ]
         return f"on network {self.network}: {'; '.join(parts)}"
 

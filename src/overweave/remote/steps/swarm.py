@@ -54,7 +54,7 @@ class ResizeIngress(HostStep):
     mtu: int
 
     def __str__(self) -> str:
-        return f"create the swarm's network for published ports anew, with MTU {self.mtu}"
+        return f"recreate the swarm's network for published ports, with MTU {self.mtu}"
 
     def run(self, world: World) -> None:
         engine = world.engine(self.host)

@@ -67,7 +67,7 @@ class RenewAuthority(HostStep):
             wait_until(renewed, what="", seconds=AUTHORITY_SECONDS, clock=world.clock)
         except DeadlineExceeded:
             raise DeadlineExceeded(
-                f"not all nodes have a certificate of the new authority after {AUTHORITY_SECONDS:g} s"
+                f"not all nodes have a certificate of the new CA after {AUTHORITY_SECONDS:g} s"
                 + (f": {some(node.name for node in behind)}" if behind else ""),
                 host=self.host,
                 hint="the swarm goes on by itself when they answer, and the same command waits for it again; "

@@ -109,7 +109,7 @@ WRONG = {
         replace(HEALTHY, peers=(*HEALTHY.peers[:2], replace(HEALTHY.peers[2], voter=False))),
         (
             "server host3 does not vote",
-            "2 servers vote: that survives no more failures than 1 servers would",
+            "2 servers vote: they tolerate no more failures than 1; use an odd number",
         ),
     ),
     "not a peer": (
@@ -240,7 +240,7 @@ WRONG_IN_ETCD = {
     ),
     "even": (
         replace(IN_ETCD, servers=IN_ETCD.servers[:2]),
-        "2 servers vote: that survives no more failures than 1 servers would",
+        "2 servers vote: they tolerate no more failures than 1; use an odd number",
     ),
     "unregistered": (
         replace(IN_ETCD, keys=without(IN_ETCD.keys, "10.0.0.2:2376")),

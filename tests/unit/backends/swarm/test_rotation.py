@@ -62,7 +62,7 @@ def test_nodes_that_could_get_no_certificate_forbid_it_and_not_another_token(sit
 
 def test_somebody_elses_authority_stays(site):
     assert refused(certificates, site, seen(site, external="https://ca.example")) == (
-        "the certificates of this swarm come from an external authority, https://ca.example\n"
+        "the certificates of this swarm come from an external CA, https://ca.example\n"
         "  -> whoever runs it can rotate them: `docker swarm ca --rotate --external-ca … --ca-cert …`"
     )
 

@@ -43,11 +43,11 @@ def test_of_a_healthy_fleet_it_is_told_what_was_not_tried():
 def test_a_finding_says_where_what_why_and_how_to_mend_it():
     assert shown(text.checkup(checkup(sick()))) == (
         "NOT healthy: 3 hosts in 1.2 s: 1 error\n"
-        "ERROR   host1: the forwarding row for app-host2 on host2 (10.211.0.3 on\n"
-        "            overweave) leads to 10.0.0.13, not to 10.0.0.12\n"
+        "ERROR   host1: the FDB entry for app-host2 on host2 (10.211.0.3 on overweave)\n"
+        "            leads to 10.0.0.13, not to 10.0.0.12\n"
         "        why: packets for it go to another host, and those that come from it are\n"
         "             dropped (moby#52661)\n"
-        "        fix: `fab repair` writes it anew\n"
+        "        fix: `fab repair` rewrites it\n"
     )
 
 
@@ -87,8 +87,8 @@ def test_programs_read_findings_with_the_steps_that_would_mend_them():
     (finding,) = found["findings"]
     assert finding["check"] == "rows.vtep"
     assert finding["repair"] == [
-        "on network overweave: write rows of 10.211.0.3 (02:42:0a:d3:00:03) at 10.0.0.12; "
-        "delete rows of 02:42:0a:d3:00:03 at 10.0.0.13"
+        "on network overweave: write the entries of 10.211.0.3 (02:42:0a:d3:00:03) at 10.0.0.12; "
+        "delete the entries of 02:42:0a:d3:00:03 at 10.0.0.13"
     ]
 
 

@@ -176,7 +176,7 @@ def test_causes_that_differ_in_their_place_alone_are_told_once():
 def test_isolation_tells_what_was_reached():
     tried = (Isolation("host1", "10.0.0.9", ""), Isolation("host2", "10.0.0.9", "HTTP 200"))
     assert "\nNOT ISOLATED host2 reaches 10.0.0.9: HTTP 200\n" in printed(fleet(3, isolation=tried))
-    assert "\nisolation: 1 try, and nothing was reached\n" in printed(fleet(3, isolation=tried[:1]))
+    assert "\nisolation: ok (1 probe was blocked)\n" in printed(fleet(3, isolation=tried[:1]))
 
 
 def test_of_an_encrypted_overlay_the_packets_on_the_way_are_counted():

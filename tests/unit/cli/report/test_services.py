@@ -13,7 +13,7 @@ TOLD = """\
 from  round robin  virtual address  host port  mesh port
 a     ok           RED              ok         ok
 b     ok           RED              ok         ok
-6 of 8 ways to a service green on blue in 0.0 s
+6 of 8 paths to a service green on blue in 0.0 s
   RED a  virtual address: no answer
   RED b  virtual address: no answer
 cause: the kernel of b has no IPVS, which virtual addresses and the routing mesh need: run `modprobe

@@ -58,13 +58,13 @@ def test_a_healthy_way_as_people_read_it():
         "│ │   a process with a network namespace of its own, its sandbox               │",
         "│ │   id 111111111111  pid 101  endpoint e1e1e1e1e1e1                          │",
         "│ ✓ interface eth0                                                             │",
-        "│ │   its network card: one end of a veth pair, a cable in software            │",
+        "│ │   its interface: one end of a veth pair, a cable in software               │",
     ]
     assert "  │  the network between the hosts" in lines
     assert "✗" not in "".join(lines)
     at = next(n for n, line in enumerate(lines) if line.startswith("back"))
     assert lines[at : at + 3] == [
-        "back     host2: db → eth0 → veth2 → br0 → vxlan0 → row 02:42:0a:d3:00:01 ",
+        "back     host2: db → eth0 → veth2 → br0 → vxlan0 → mac 02:42:0a:d3:00:01 ",
         "         → vtep 10.0.0.1 (host1) → eth0 → host1: eth0 → vxlan0 → br0 → veth2 ",
         "         → eth0 → web ",
     ]
@@ -75,12 +75,12 @@ def test_a_healthy_way_as_people_read_it():
 
 def test_the_broken_hop_is_marked_with_its_remedy_whole():
     text = printed(BROKEN, width=10_000)
-    assert f"│ ✗ forwarding row {mac(2)}" in text
+    assert f"│ ✗ FDB entry {mac(2)}" in text
     assert text.count("✗") == 1
-    assert "│ │   BROKEN: the row leads to 10.0.0.3 (host3), but db is on host2" in text
+    assert "│ │   BROKEN: the entry points to 10.0.0.3 (host3), but db is on host2" in text
     assert (
-        f"broken   host1, overlay 1-df8f31cc76: forwarding row {mac(2)}\n"
-        "         the row leads to 10.0.0.3 (host3), but db is on host2 (10.0.0.2)\n"
+        f"broken   host1, overlay 1-df8f31cc76: FDB entry {mac(2)}\n"
+        "         the entry points to 10.0.0.3 (host3), but db is on host2 (10.0.0.2)\n"
         "fix      `nsenter --net=/var/run/docker/netns/1-df8f31cc76 bridge fdb replace "
         f"{mac(2)} dev vxlan0 dst 10.0.0.2 self permanent` on host1\n"
     ) in text
@@ -89,8 +89,8 @@ def test_the_broken_hop_is_marked_with_its_remedy_whole():
 
 def test_what_is_broken_on_the_way_back_alone_is_marked_there():
     text = printed(traced(OK, DEAD, second=side(2, overlay=rows(2, neighbours=()))), width=10_000)
-    assert "vxlan0 → ✗ row missing → vtep 10.0.0.1 (host1)" in " ".join(text.split())
-    assert "broken   host2, overlay 2-df8f31cc76: neighbour row 10.211.0.1\n" in text
+    assert "vxlan0 → ✗ mac missing → vtep 10.0.0.1 (host1)" in " ".join(text.split())
+    assert "broken   host2, overlay 2-df8f31cc76: neighbour entry 10.211.0.1\n" in text
     assert text.endswith("db on host2 does not reach web on host1: it breaks at the hop that is marked\n")
 
 
@@ -100,7 +100,7 @@ def test_a_terminal_that_knows_ascii_alone_gets_ascii():
     assert "+--- host1: sandbox of web ------" in text
     assert "| + container web " in text
     assert "10.0.0.1 -> 10.0.0.2, VNI 256" in text
-    assert "| X forwarding row" in printed(BROKEN, "ascii")
+    assert "| X FDB entry" in printed(BROKEN, "ascii")
     odd = with_link(sandbox(1), "eth0", name="eth\u00e9")
     assert " interface eth? " in printed(traced(first=side(1, sandboxes={"1" * 64: odd})), "ascii")
 
@@ -171,7 +171,7 @@ def test_the_real_packets_in_words(echo, said):
 def test_no_way_says_why_and_what_each_has():
     assert printed(stopped(), width=10_000) == (
         "web on host1 -> db on host2\n"
-        "no way   db uses the network of host2 itself (--network host): it has no sandbox, no eth0 and no "
+        "no path  db uses the network of host2 itself (--network host): it has no sandbox, no eth0 and no "
         "address of its own, and no network that it could share\n"
         "fix      reach it at an address of host2, at the port that it listens on; or run it again without "
         "--network host\n"
@@ -209,7 +209,14 @@ def test_the_drawing_has_every_hop_and_needs_nothing_from_elsewhere():
     assert text.count("http") == 1
     assert len(list(root.iter(f"{SVG}circle"))) == 14
     told = words(root)
-    for shown in ("sandbox of web", "host1", "host2", "vxlan vxlan0", "neighbour row 10.211.0.2", "the wire"):
+    for shown in (
+        "sandbox of web",
+        "host1",
+        "host2",
+        "vxlan vxlan0",
+        "neighbour entry 10.211.0.2",
+        "the wire",
+    ):
         assert shown in told
     assert 'class="way lost"' not in text
     assert not [its for its in root.iter() if "bad" in its.get("class", "").split()]
@@ -220,7 +227,7 @@ def test_what_is_behind_the_broken_hop_is_drawn_as_not_reached():
     assert text.count('class="node bad"') == 1
     assert text.count('class="way lost"') == 7
     assert text.count('class="dot off"') == 7
-    assert any("BROKEN: the row leads to 10.0.0.3 (host3)" in t.text for t in root.iter(f"{SVG}title"))
+    assert any("BROKEN: the entry points to 10.0.0.3 (host3)" in t.text for t in root.iter(f"{SVG}title"))
 
 
 def test_nothing_is_drawn_over_another_or_outside():

@@ -109,37 +109,37 @@ FAULTS = {
         ),
         (Kind.INTERFACE, "host1"),
         "eth0 is down",
-        f"`{WEB} ip link set eth0 up` on host1; `docker restart web` on host1 makes it anew, with its routes",
+        f"`{WEB} ip link set eth0 up` on host1; `docker restart web` on host1 recreates it, with its routes",
     ),
     "no interface": (
         lambda: here(**boxes(1, without(sandbox(1), "eth0"))),
         (Kind.INTERFACE, "host1"),
         f"no interface has the MAC {mac(1)} or the address 10.211.0.1",
-        "`docker restart web` on host1 makes it anew",
+        "`docker restart web` on host1 recreates it",
     ),
     "another address": (
         lambda: here(**boxes(1, with_link(sandbox(1), "eth0", addresses=("10.9.9.9/16",)))),
         (Kind.INTERFACE, "host1"),
         "its address is 10.9.9.9/16, but the engine gave 10.211.0.1",
-        "`docker restart web` on host1 makes it anew",
+        "`docker restart web` on host1 recreates it",
     ),
     "another MAC": (
         lambda: here(**boxes(1, with_link(sandbox(1), "eth0", mac=mac(99)))),
         (Kind.INTERFACE, "host1"),
         f"its MAC is {mac(99)}, but the engine gave {mac(1)}",
-        "`docker restart web` on host1 makes it anew",
+        "`docker restart web` on host1 recreates it",
     ),
     "no route in the sandbox": (
         lambda: here(**boxes(1, replace(sandbox(1), routes=()))),
         (Kind.INTERFACE, "host1"),
         "the route to 10.211.0.2 goes by nothing, not by eth0",
-        "`docker restart web` on host1 makes it anew",
+        "`docker restart web` on host1 recreates it",
     ),
     "a route by another interface": (
         lambda: here(**boxes(1, replace(sandbox(1), routes=sandbox(1).routes[:1]))),
         (Kind.INTERFACE, "host1"),
         "the route to 10.211.0.2 goes by eth1, not by eth0",
-        "`docker restart web` on host1 makes it anew",
+        "`docker restart web` on host1 recreates it",
     ),
     "veth out of the bridge": (
         lambda: here(overlay=with_link(overlay(1), "veth2", master="")),
@@ -157,13 +157,13 @@ FAULTS = {
         lambda: here(overlay=without(overlay(1), "veth2")),
         (Kind.VETH, "host1"),
         "the other end of eth0 is not in overlay 1-df8f31cc76",
-        "`docker restart web` on host1 makes the pair anew",
+        "`docker restart web` on host1 recreates the pair",
     ),
     "a link in its place": (
         lambda: here(overlay=with_link(overlay(1), "veth2", peer=77)),
         (Kind.VETH, "host1"),
         "the other end of eth0 is not in overlay 1-df8f31cc76",
-        "`docker restart web` on host1 makes the pair anew",
+        "`docker restart web` on host1 recreates the pair",
     ),
     "bridge down": (
         lambda: here(overlay=with_link(overlay(1), "br0", up=False)),
@@ -174,7 +174,7 @@ FAULTS = {
     "vxlan down": (
         lambda: far(overlay=with_link(overlay(2), "vxlan0", up=False), listens=frozenset()),
         (Kind.VXLAN, "host2"),
-        "vxlan0 is down, and its neighbour rows went with it",
+        "vxlan0 is down, and its neighbour entries went with it",
         f"`{THERE} ip link set vxlan0 up` on host2",
     ),
     "another VNI": (
@@ -186,31 +186,31 @@ FAULTS = {
     "no neighbour row": (
         lambda: here(overlay=rows(1, neighbours=(Neighbour("10.211.0.2", "", "vxlan0", False),))),
         (Kind.NEIGHBOUR, "host1"),
-        "there is no row for 10.211.0.2: host1 does not know its MAC",
+        "there is no entry for 10.211.0.2: host1 does not know its MAC",
         f"`{HERE} ip neigh replace 10.211.0.2 lladdr {mac(2)} dev vxlan0 nud permanent` on host1",
     ),
     "a stale neighbour row": (
         lambda: here(overlay=rows(1, neighbours=(Neighbour("10.211.0.2", mac(77), "vxlan0", True),))),
         (Kind.NEIGHBOUR, "host1"),
-        f"the row says {mac(77)}, but db on host2 has {mac(2)}",
+        f"the entry says {mac(77)}, but db on host2 has {mac(2)}",
         f"`{HERE} ip neigh replace 10.211.0.2 lladdr {mac(2)} dev vxlan0 nud permanent` on host1",
     ),
     "no forwarding row": (
         lambda: here(overlay=rows(1, forwarding=())),
         (Kind.FORWARDING, "host1"),
-        f"there is no row for {mac(2)}: the frame has nowhere to go",
+        f"there is no entry for {mac(2)}: the frame has nowhere to go",
         f"`{HERE} bridge fdb replace {mac(2)} dev vxlan0 dst 10.0.0.2 self permanent` on host1",
     ),
     "a forwarding row that was learned": (
         lambda: here(overlay=rows(1, forwarding=(Forwarding(mac(2), "vxlan0", "10.0.0.2", False),))),
         (Kind.FORWARDING, "host1"),
-        "the row was learned from a packet and expires after minutes; the engine made none",
+        "the entry was learned from a packet and expires after minutes; the engine made none",
         f"`{HERE} bridge fdb replace {mac(2)} dev vxlan0 dst 10.0.0.2 self permanent` on host1",
     ),
     "a wrong forwarding row": (
         lambda: here(overlay=rows(1, forwarding=(Forwarding(mac(2), "vxlan0", "10.0.0.3", True),))),
         (Kind.FORWARDING, "host1"),
-        "the row leads to 10.0.0.3 (host3), but db is on host2 (10.0.0.2)",
+        "the entry points to 10.0.0.3 (host3), but db is on host2 (10.0.0.2)",
         f"`{HERE} bridge fdb replace {mac(2)} dev vxlan0 dst 10.0.0.2 self permanent` on host1",
     ),
     "a second, stale forwarding row": (
@@ -224,7 +224,7 @@ FAULTS = {
             )
         ),
         (Kind.FORWARDING, "host1"),
-        "the row leads to 10.9.9.9, but db is on host2 (10.0.0.2)",
+        "the entry points to 10.9.9.9, but db is on host2 (10.0.0.2)",
         f"`{HERE} bridge fdb del {mac(2)} dev vxlan0 dst 10.9.9.9 self` on host1",
     ),
     "a blackhole": (
@@ -255,7 +255,7 @@ FAULTS = {
         lambda: far(listens=frozenset({53})),
         (Kind.UNDERLAY, "host2"),
         "no socket takes UDP 4789",
-        "restart the engine of host2, or make the network anew",
+        "restart the engine of host2, or recreate the network",
     ),
     "advertises what it does not have": (
         lambda: there(
@@ -443,7 +443,7 @@ def test_a_row_that_came_with_the_first_packet_is_a_note_and_no_problem():
     after = after_lookup(before, traced())
     assert after.ok
     assert after.notes == (
-        "host1 had no neighbour row 10.211.0.2 until a packet asked for it: its engine looked it up",
+        "host1 had no neighbour entry 10.211.0.2 until a packet asked for it: its engine looked it up",
     )
     assert not after_lookup(before, before).ok
     assert after_lookup(before, before).notes == ()

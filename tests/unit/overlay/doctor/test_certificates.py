@@ -57,7 +57,7 @@ def test_an_authority_that_ends_within_a_year():
         (
             Severity.WARNING,
             "",
-            "the authority that signs the store's certificates expires on 2036-11-19",
+            "the CA that signs the store's certificates expires on 2036-11-19",
             "`fab rotate-certificates` makes a new one",
         )
     ]

@@ -151,26 +151,26 @@ ROW2 = (Row(address(2), mac(2), vtep(2)),)
         (
             {"forwarding": (forwarding(3),)},
             "rows.forwarding",
-            "no forwarding row for app-host2 on host2 (10.211.0.3 on overweave)",
+            "no FDB entry for app-host2 on host2 (10.211.0.3 on overweave)",
             (ROW2, (), ()),
         ),
         (
             {"forwarding": (forwarding(2, permanent=False), forwarding(3))},
             "rows.forwarding",
-            "the forwarding row for app-host2 on host2 (10.211.0.3 on overweave) is only a temporary one",
+            "the FDB entry for app-host2 on host2 (10.211.0.3 on overweave) is only a temporary one",
             (ROW2, (), ()),
         ),
         (
             {"forwarding": (forwarding(2, vtep=vtep(3)), forwarding(3))},
             "rows.vtep",
-            "the forwarding row for app-host2 on host2 (10.211.0.3 on overweave) leads to 10.0.0.13, not to "
+            "the FDB entry for app-host2 on host2 (10.211.0.3 on overweave) leads to 10.0.0.13, not to "
             "10.0.0.12",
             (ROW2, (), ((mac(2), vtep(3)),)),
         ),
         (
             {"neighbours": (neighbour(2, mac=mac(3)), neighbour(3))},
             "rows.mac",
-            "the neighbour row for app-host2 on host2 (10.211.0.3 on overweave) has the MAC "
+            "the neighbour entry for app-host2 on host2 (10.211.0.3 on overweave) has the MAC "
             "02:42:0a:d3:00:04, not 02:42:0a:d3:00:03",
             (ROW2, (), ()),
         ),
@@ -180,7 +180,7 @@ ROW2 = (Row(address(2), mac(2), vtep(2)),)
                 "forwarding": (*space(1).forwarding, forwarding(1, vtep=vtep(3))),
             },
             "rows.vtep",
-            "a forwarding row for app-host1 on this host itself (10.211.0.2 on overweave) leads to 10.0.0.13",
+            "an FDB entry for app-host1 on this host itself (10.211.0.2 on overweave) leads to 10.0.0.13",
             ((), (address(1),), ((mac(1), vtep(3)),)),
         ),
     ],
@@ -199,18 +199,18 @@ def test_a_row_that_misleads_is_told_with_the_row_that_it_should_be(overlay, cha
     [
         (
             {"neighbours": (*space(1).neighbours, neighbour(8))},
-            "a neighbour row for 10.211.0.9 on overweave, which no container has",
+            "a neighbour entry for 10.211.0.9 on overweave, which no container has",
         ),
         (
             {"forwarding": (*space(1).forwarding, forwarding(8, vtep=vtep(3)))},
-            "a forwarding row for 02:42:0a:d3:00:09 to 10.0.0.13 on overweave, which no container has",
+            "an FDB entry for 02:42:0a:d3:00:09 to 10.0.0.13 on overweave, which no container has",
         ),
         (
             {
                 "neighbours": (*space(1).neighbours, neighbour(8)),
                 "forwarding": (*space(1).forwarding, forwarding(8, vtep=vtep(3))),
             },
-            "rows for 10.211.0.9 to 10.0.0.13 on overweave, which no container has",
+            "neighbour and FDB entries for 10.211.0.9 to 10.0.0.13 on overweave, which no container has",
         ),
     ],
 )
@@ -473,7 +473,11 @@ def test_rows_to_an_engine_that_was_not_asked_are_left(overlay):
     assert not [told for told in overlay.told() if told[0].startswith("rows")]
     overlay.change(1, forwarding=(*its.forwarding, forwarding(8, vtep=vtep(2))))
     assert [told for told in overlay.told() if told[0].startswith("rows")] == [
-        ("rows.stale", "host1", "rows for 10.211.0.9 to 10.0.0.12 on overweave, which no container has")
+        (
+            "rows.stale",
+            "host1",
+            "neighbour and FDB entries for 10.211.0.9 to 10.0.0.12 on overweave, which no container has",
+        )
     ]
 
 
@@ -518,7 +522,7 @@ def test_each_subnet_of_a_network_has_a_device_of_its_own(overlay):
     assert (forwarding_row.finding.check, forwarding_row.remedies[0].device) == ("rows.forwarding", "vxlan0")
     assert (stale.finding.check, stale.finding.seen) == (
         "rows.stale",
-        "a forwarding row for 02:42:0a:d4:00:09 to 10.0.0.18 on overweave, which no container has",
+        "an FDB entry for 02:42:0a:d4:00:09 to 10.0.0.18 on overweave, which no container has",
     )
 
 
@@ -528,7 +532,7 @@ def test_rows_that_are_not_there_are_a_note_and_are_written(overlay):
     fault = only(overlay)
     its = fault.finding
     assert (its.check, its.severity, its.host) == ("rows.neighbour", "note", "host1")
-    assert its.seen == "no neighbour row yet on overweave for app-host2 on host2 (10.211.0.3) and 1 more"
+    assert its.seen == "no neighbour entry yet on overweave for app-host2 on host2 (10.211.0.3) and 1 more"
     assert its.matters == (
         "its engine asks the others at the first packet, and one that was late in the gossip does not answer"
     )

@@ -103,7 +103,7 @@ def test_rows_of_one_namespace_are_mended_in_one_step(overlay):
     (step,) = plan(overlay).steps
     assert step == MendRows(
         "host1",
-        "3 faults in the rows, as a forwarding row for app-host1 on this host itself (10.211.0.2 on "
+        "3 wrong or missing entries, such as an FDB entry for app-host1 on this host itself (10.211.0.2 on "
         "overweave) leads to 10.0.0.13",
         "overweave",
         SPACE,

@@ -84,7 +84,7 @@ def test_a_swarm_that_is_whole_is_healthy_at_the_first_look(fleet):
     checkup, facts = examine(fleet.session())
     assert (told(checkup), checkup.healthy) == ([], True)
     assert fleet.clock.pauses == []
-    assert ("", "something looks wrong: look again") not in fleet.said
+    assert ("", "found a problem: checking again whether it lasts") not in fleet.said
     assert not plan_repair(facts, checkup.faults)
 
 

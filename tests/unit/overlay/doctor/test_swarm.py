@@ -135,7 +135,7 @@ def test_an_even_number_of_managers_is_a_warning():
         "swarm.managers",
         "",
         "the swarm has 2 managers",
-        "it survives no more failures than with 1, and one more can fail",
+        "they tolerate no more failures than 1, and there is one more that can fail",
         "set an odd number with `swarm: managers:`",
     )
 
@@ -325,7 +325,7 @@ def test_rows_are_read_as_with_a_store(overlay):
         (
             "rows.vtep",
             "host1",
-            "the forwarding row for app-host2 on host2 (10.211.0.3 on overweave) leads to 10.0.0.13, "
+            "the FDB entry for app-host2 on host2 (10.211.0.3 on overweave) leads to 10.0.0.13, "
             "not to 10.0.0.12",
         )
     ]

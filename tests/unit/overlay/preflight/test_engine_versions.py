@@ -56,7 +56,7 @@ AGAIN = "install Docker 20.10 again on the host, then `systemctl reset-failed do
         ),
         (
             ["host1", "host2", "host3"],
-            f"{AGAIN}; if you can't, make the overlay anew in a swarm: `fab destroy-overlay`, then "
+            f"{AGAIN}; if you can't, recreate the overlay in a swarm: `fab destroy-overlay`, then "
             "`fab deploy-overlay --backend swarm`",
         ),
     ],

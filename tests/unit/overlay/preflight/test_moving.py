@@ -20,5 +20,5 @@ def test_a_move_that_is_under_way_forbids_a_deployment_and_is_told_with_all_ways
     assert found in findings(moving)
     assert str(found.refusal()) == (
         "a move to a swarm is under way: host2, host3\n"
-        "  -> `fab migrate --to swarm` continues it, `--finish` ends it, `--to consul` takes it back"
+        "  -> `fab migrate --to swarm` continues it, `--finish` ends it, `--to consul` rolls it back"
     )

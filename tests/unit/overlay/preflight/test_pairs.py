@@ -97,7 +97,7 @@ def test_vxlan_one_way(wire):
     assert finding.matters == "names resolve and nothing answers (moby#33416, moby#29979, swarmkit#1434)"
     assert finding.fix == (
         "open UDP 4789 from 10.0.0.12 to 10.0.0.11: "
-        "look at what filters between the hosts, such as a security group"
+        "check what filters between the hosts, such as a security group"
     )
 
 
@@ -173,7 +173,7 @@ def test_vxlan_of_no_host_is_told_once():
     [
         ("silent", "no answer", "a security group"),
         ("ECONNREFUSED", "refused", "a security group"),
-        ("EHOSTUNREACH", "rejected on the way (EHOSTUNREACH)", "a security group"),
+        ("EHOSTUNREACH", "rejected on the path (EHOSTUNREACH)", "a security group"),
         ("mute", "a connection that carries nothing", "a security group"),
         ("E199", "E199", "a security group"),
         (

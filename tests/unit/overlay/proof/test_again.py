@@ -46,8 +46,8 @@ def test_a_green_proof_is_made_once():
 @pytest.mark.parametrize(
     ("rule", "why", "mends"),
     [
-        ("row-missing", "forwarding rows are wrong: repairing them", True),
-        ("gossip-split", "forwarding rows are wrong: repairing them", True),
+        ("row-missing", "FDB entries are wrong: repairing them", True),
+        ("gossip-split", "FDB entries are wrong: repairing them", True),
         ("names", "some hosts don't know all names yet", False),
         ("vxlan-swallowed", "some hosts don't know yet where containers are", False),
         ("silent-host", "red right after the change", False),

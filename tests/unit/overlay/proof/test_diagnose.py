@@ -42,7 +42,7 @@ PATTERNS = [
         {"red": DEAD, "under": UNDERLAY},
         {"unseen": {"a": ("b",)}},
         "nothing passes on the underlay either: "
-        "look at cable, switch, route and firewall between 10.0.0.1 and 10.0.0.2",
+        "check cable, switch, route and firewall between 10.0.0.1 and 10.0.0.2",
     ),
     (
         "vxlan-port",
@@ -65,7 +65,7 @@ PATTERNS = [
         {"red": DEAD, "under": ()},
         {"unseen": {"a": ("b",)}, "rows": {("a", "b"): ""}},
         "the gossip is split: their engines don't see each other (moby#35807, libnetwork#962): "
-        "`fab repair` heals it without a restart",
+        "`fab repair` fixes it without a restart",
     ),
     (
         "device-down",
@@ -78,35 +78,36 @@ PATTERNS = [
         "row-wrong",
         {"red": (*DEAD, "vxlan"), "under": ()},
         {"rows": {("a", "b"): "10.0.0.3"}},
-        "the forwarding row leads to another host (moby#52661): `fab repair` writes the right one",
+        "the FDB entry points to another host (moby#52661): `fab repair` writes the right one",
     ),
     (
         "row-missing",
         {"red": (*DEAD, "vxlan"), "under": ()},
         {"rows": {("a", "b"): ""}},
-        "the forwarding row is missing (moby#35807, moby#52661): "
-        "`fab repair` writes it; if names are missing too, `fab doctor` looks at the gossip",
+        "the FDB entry is missing (moby#35807, moby#52661): "
+        "`fab repair` writes it; if names are missing too, `fab doctor` checks the gossip",
     ),
     (
         "row-missing",
         {"red": ("icmp", "vxlan"), "wanted": ("icmp", "vxlan")},
         {"rows": {("a", "b"): ""}},
-        "the forwarding row is missing (moby#35807, moby#52661): "
-        "`fab repair` writes it; if names are missing too, `fab doctor` looks at the gossip",
+        "the FDB entry is missing (moby#35807, moby#52661): "
+        "`fab repair` writes it; if names are missing too, `fab doctor` checks the gossip",
     ),
     (
         "row-missing",
         {"red": DEAD, "under": ()},
         {"rows": {("a", "b"): "10.0.0.2"}, "unknown": frozenset({("a", "b")})},
-        "the neighbour row is missing, and the engine finds nobody who knows the address (moby#35807): "
+        "the neighbour entry is missing, and the engine finds nobody who knows the address (moby#35807): "
         "`fab repair` writes it",
     ),
     (
         "vxlan-swallowed",
         {"red": DEAD, "under": ()},
         {"rows": {("a", "b"): "10.0.0.2"}},
-        "the rows are right, other VXLAN packets arrive, these don't: they come from another address than "
-        "the rows have, or a device on the way is down: `fab doctor` names routes with another source "
+        "the FDB entries are right, other VXLAN packets arrive, these don't: they come from another "
+        "address than "
+        "the entries have, or a device on the path is down: `fab doctor` names routes with another source "
         "address; "
         "`fab trace` shows the hop",
     ),
@@ -114,7 +115,7 @@ PATTERNS = [
         "vxlan-lost",
         {"red": DEAD},
         {"rows": {("a", "b"): "10.0.0.2"}},
-        "the rows are right and packets don't arrive (moby#29979, moby#33416): "
+        "the FDB entries are right and packets don't arrive (moby#29979, moby#33416): "
         "open UDP 4789 from 10.0.0.1 to 10.0.0.2; `fab preflight` names the rule that drops it",
     ),
     (
@@ -166,14 +167,14 @@ PATTERNS = [
         {"red": ("dns",)},
         {},
         "packets pass, the name does not resolve (moby#19376): `fab status` shows whether the store is "
-        "reachable from a; `fab doctor` looks at the endpoints",
+        "reachable from a; `fab doctor` checks the endpoints",
     ),
     (
         "other-address",
         {"red": ("vxlan",)},
         {"rows": {("a", "b"): "10.9.9.9"}},
-        "packets pass, but by a row that leads to another address than the host advertises (moby#17248): "
-        "`fab status` shows what the engines advertise; `fab repair` writes the right row",
+        "packets pass, but the FDB entry points to an address that the host does not advertise (moby#17248): "
+        "`fab status` shows what the engines advertise; `fab repair` writes the right entry",
     ),
     ("unexplained", {"red": ("udp",)}, {}, UNEXPLAINED),
     ("unexplained", {"red": ("vxlan",)}, {"rows": {("a", "b"): "10.0.0.2"}}, UNEXPLAINED),
@@ -181,14 +182,14 @@ PATTERNS = [
         "loss",
         {"loss": 0.3, "red": ("tcp",)},
         {},
-        "so many packets get lost that TCP stalls: look at load, cable and queues between 10.0.0.1 and "
+        "so many packets get lost that TCP stalls: check load, cable and queues between 10.0.0.1 and "
         "10.0.0.2: `ip -s link`, `ethtool -S`",
     ),
     (
         "loss",
         {"loss": 0.05},
         {},
-        "packets get lost: look at load, cable and queues between 10.0.0.1 and 10.0.0.2: "
+        "packets get lost: check load, cable and queues between 10.0.0.1 and 10.0.0.2: "
         "`ip -s link`, `ethtool -S`",
     ),
 ]

@@ -290,7 +290,7 @@ def test_a_missing_row_and_a_row_to_another_host_are_red_and_say_so(fleet):
     fleet.hosts["b"].row = "10.0.0.99"
     seen = fleet.prove()
     checks = {(p.source, p.target): p.checks["vxlan"] for p in seen.matrix.pairs}
-    assert checks["a", "b"] == Verdict(False, "no forwarding row")
+    assert checks["a", "b"] == Verdict(False, "no FDB entry")
     assert checks["b", "a"] == Verdict(False, "VNI 256 to 10.0.0.99")
     assert checks["a", "c:1"].ok
     assert (seen.rows["a", "b"], seen.rows["b", "a"]) == ("", "10.0.0.99")

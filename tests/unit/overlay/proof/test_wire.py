@@ -95,7 +95,7 @@ def told(result):
 
 
 def test_a_report_says_what_was_reached_outside():
-    assert "outside: all of 2 tries reached the hosts' own addresses" in told(tried(LAN))
+    assert "outside: all 2 probes reached the hosts' own addresses" in told(tried(LAN))
     red = told(tried(LAN, reached=lambda host, target: host == target.host))
     assert "NOT REACHED: from a to b (10.0.0.12)" in red
     assert "outside, reached, as may be: a to a (10.0.0.11), b to b (10.0.0.12)" in red

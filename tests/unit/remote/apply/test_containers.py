@@ -109,7 +109,7 @@ def test_an_image_without_its_program_is_to_be_replaced(hosts):
     with_network(hosts, Empty("a", registry=["x:1"]))
     assert error_of(lambda: hosts.do(RUN), EngineError) == (
         'a: exec: "sh": executable file not found in $PATH\n  -> the image lacks that program. '
-        "`docker rmi x:1` on the host removes it, and the next run brings it anew"
+        "`docker rmi x:1` on the host removes it, and the next run brings it again"
     )
     assert hosts["a"].engine.containers() == []
 

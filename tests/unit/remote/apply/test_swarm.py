@@ -412,7 +412,7 @@ def test_a_node_that_gets_no_certificate_is_named(hosts):
     hosts.do(hosts.join("b"))
     hosts.engine("a").swarm.lose(hosts.member("b").node)
     assert error_of(lambda: hosts.do(RenewAuthority("a", "why", 2)), DeadlineExceeded) == (
-        "a: not all nodes have a certificate of the new authority after 120 s: b\n"
+        "a: not all nodes have a certificate of the new CA after 120 s: b\n"
         "  -> the swarm goes on by itself when they answer, and the same command waits for it again; "
         "remove nodes that are gone for good with `docker node rm` on a manager"
     )

@@ -108,10 +108,10 @@ def test_a_host_whose_namespaces_could_not_be_looked_at_is_an_error_and_not_one_
     tmp_path, status, parts
 ):
     with pytest.raises(
-        OverweaveError, match=r"^h: its network namespaces could not be looked at: "
+        OverweaveError, match=r"^h: its network namespaces could not be inspected: "
     ) as caught:
         live.gather_overlay(Blind(host(tmp_path), status, parts))
-    assert str(caught.value).startswith("h: its network namespaces could not be looked at: ip: not found\n")
+    assert str(caught.value).startswith("h: its network namespaces could not be inspected: ip: not found\n")
     assert caught.value.hint == "is iproute2 4.13 or later there, and nsenter?"
 
 

@@ -154,7 +154,7 @@ def test_namespaces_that_can_not_be_looked_at_are_an_error(status, parts):
     with pytest.raises(OverweaveError) as caught:
         remembered.gather_remembered(Told(*parts, status=status), FACTS)
     assert str(caught.value) == (
-        "h: its network namespaces could not be looked at: ip: not found\n"
+        "h: its network namespaces could not be inspected: ip: not found\n"
         "  -> is iproute2 4.13 or later there, and nsenter?"
     )
 

@@ -244,7 +244,7 @@ def test_an_engine_that_nothing_leads_to_is_not_taken_for_a_silent_one(ssh, bare
         with pytest.raises(ConnectionProblem) as caught:
             host.engine.info()
         assert str(caught.value) == (
-            "host1: there is no way to its engine's socket: the host has neither Perl nor the docker CLI\n"
+            "host1: cannot reach its engine's socket: the host has neither Perl nor the docker CLI\n"
             f"  -> {INSTALL}"
         )
 

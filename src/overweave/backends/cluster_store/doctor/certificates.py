@@ -38,7 +38,7 @@ def _certificate_findings(issuer: Issuer) -> Iterator[Finding]:
     if ends <= issuer.now + timedelta(days=AUTHORITY_DAYS):
         yield warning(
             "store.authority",
-            f"the authority that signs the store's certificates expires on {_day(ends)}",
+            f"the CA that signs the store's certificates expires on {_day(ends)}",
             matters="no certificate that it signs lasts longer",
             fix="`fab rotate-certificates` makes a new one",
         )

@@ -87,7 +87,7 @@ def place(facts: FleetFacts) -> list[Finding]:
             findings.append(
                 error(
                     "store.place",
-                    "it carries the store already, and a second store would split the fleet",
+                    "it runs the store already, and a second store would split the fleet",
                     matters=f"the inventory wants the store on: {', '.join(fleet.servers)}",
                     host=name,
                     fix=f"mark {name} with `store: true` in the inventory; to take one of several servers "
@@ -186,8 +186,8 @@ def quorum(count: int) -> list[Finding]:
     return [
         warning(
             "store.servers",
-            f"{count} servers would carry the store",
-            matters=f"it survives no more failures than with {count - 1}, and one more can fail "
+            f"{count} servers would run the store",
+            matters=f"they tolerate no more failures than {count - 1}, and there is one more that can fail "
             "(docker/libnetwork#651)",
             fix="mark an odd number of hosts with `store: true`",
         )

@@ -104,7 +104,9 @@ def managers(live: Live, places: Places) -> list[Fault]:
             faults.append(Fault(error("swarm.manager", seen, fix=fix).about([host]), moment=SECONDS))
     if len(voting) % 2 == 0:
         seen = f"the swarm has {len(voting)} managers"
-        matters = f"it survives no more failures than with {len(voting) - 1}, and one more can fail"
+        matters = (
+            f"they tolerate no more failures than {len(voting) - 1}, and there is one more that can fail"
+        )
         faults.append(
             Fault(
                 warning(

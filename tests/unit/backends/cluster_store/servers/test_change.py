@@ -158,17 +158,17 @@ def test_a_run_that_was_broken_off_is_gone_on_with():
 
 
 EVEN = (
-    "it survives no more failures than with {}, and one more can fail (docker/libnetwork#651) "
+    "they tolerate no more failures than {}, and there is one more that can fail (docker/libnetwork#651) "
     "-> mark an odd number of hosts with `store: true`"
 )
 
 
 def test_an_even_number_is_told():
     assert warned(site(), Change(add=("host4",))) == [
-        f"warning: 4 servers would carry the store: {EVEN.format(3)}"
+        f"warning: 4 servers would run the store: {EVEN.format(3)}"
     ]
     assert warned(site(), Change(remove=("host1",))) == [
-        f"warning: 2 servers would carry the store: {EVEN.format(1)}"
+        f"warning: 2 servers would run the store: {EVEN.format(1)}"
     ]
     assert warned(site(), Change(("host4",), ("host1",))) == []
 
