@@ -9,6 +9,7 @@ import pytest
 
 from overweave.core.command import Secret
 from overweave.core.model import Archive
+from overweave.remote import steps
 from overweave.remote.facts.before import Before
 from overweave.remote.facts.credentials import Credentials
 from overweave.remote.facts.tunnel import CONFIG
@@ -416,7 +417,9 @@ def test_the_end_of_a_version_may_be_left_out_and_no_digit(told, wanted, is_it):
 
 
 def test_no_step_is_left_out_here():
-    assert {type(step) for step, *_ in STEPS} == set(Step.__args__)
+    kinds = {it for it in vars(steps).values() if isinstance(it, type) and issubclass(it, Step)}
+    # TuneLink is tested with the bench.
+    assert {type(step) for step, *_ in STEPS} == kinds - {steps.TuneLink}
 
 
 def test_a_plan_without_steps_is_no_plan():
