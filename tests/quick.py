@@ -9,6 +9,7 @@ SLOW = (
     "unit/test_(package|patterns|second_try|docs_commands).py",
     # They need OpenSSH's programs.
     "unit/remote/ssh/",
+    "unit/cli/test_vagrant_option.py",
     "unit/inventory/test_(ansible|recognise|ssh_config|vagrant_program).py",
     # They need Vagrant, zsh or fish.
     "unit/test_vagrant.py",
