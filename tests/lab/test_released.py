@@ -1,0 +1,56 @@
+"""Today's code takes over a fleet that a release has deployed, restarts nothing, and removes all of it."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from tests.lab import swarms
+from tests.lab.bed import CHECKOUT, GREEN, NOTHING_TO_DO, SLOT, bed_of, differences, fresh
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(900)]
+RELEASE = "5f140571"
+FLEETS = {
+    "swarm": ("28", ()),
+    "swarm-in-a-tunnel": ("28", ("--encrypt",)),
+    "consul": ("20.10-consul", ()),
+    "etcd": ("20.10-etcd", ()),
+}
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory):
+    """The arguments of `Bed.run` that run the release's code."""
+    archive = subprocess.run(("git", "archive", RELEASE), cwd=CHECKOUT, capture_output=True)
+    assert archive.returncode == 0, f"this clone lacks {RELEASE}: git fetch --unshallow"
+    folder = tmp_path_factory.mktemp("release")
+    subprocess.run(("tar", "-x", "-C", folder), input=archive.stdout, check=True)
+    environment = {"PYTHONPATH": str(folder / "src")}
+    where = (sys.executable, "-c", "import overweave; print(overweave.__file__)")
+    assert Path(subprocess.check_output(where, env=environment, text=True)).is_relative_to(folder)
+    return {"cwd": folder, "environment": environment}
+
+
+def running(bed):
+    """Each engine's process, the start time of each container, and the id of each network."""
+    return {name: state.alive for name, state in bed.state().items()}
+
+
+@pytest.mark.parametrize(("engine", "options"), FLEETS.values(), ids=FLEETS)
+def test_a_fleet_of_the_release_is_taken_over_and_destroyed(release, engine, options, tmp_path):
+    with bed_of(fresh(f"s{SLOT}", 3, f"{swarms.LAN}.0/24", [engine]), tmp_path) as bed:
+        bed.make_clean()
+        assert GREEN in bed.deploy("--backend", "auto", *options, **release).ok().out
+        swarms.run(bed, "host2", "app")
+        before = running(bed)
+
+        bed.deploy().ok()
+        assert bed.deploy().ok().out == NOTHING_TO_DO
+        bed.prove(GREEN)
+        assert running(bed) == before
+
+        bed.do("host2", "docker rm -f app")
+        bed.fab("destroy-overlay", "--yes").ok()
+        assert differences(bed.pristine, bed.state()) == []
