@@ -108,8 +108,8 @@ BETWEEN_BACKENDS = ("backends/registry", "backends/choice", "hosts/migrate/")
 WANTED = ("core/model", "inventory/")
 """The inventory has keys for each backend, and the wanted state has their values."""
 QUESTIONS = {
-    "in_swarm": (*BETWEEN_BACKENDS, *WANTED, "backends/swarm/", "cli/store_secrets"),
-    # A session opens the connections to a store. One task rotates the certificates of either backend.
+    "in_swarm": (*BETWEEN_BACKENDS, *WANTED, "backends/swarm/"),
+    # A session opens the connections to a store.
     "has_store": (*WANTED, "backends/cluster_store/", "overlay/session"),
     "in_etcd": (*BETWEEN_BACKENDS, *WANTED, "backends/cluster_store/", "overlay/session"),
     "backend": (

@@ -45,7 +45,7 @@ def gather_facts(session: Session) -> FleetFacts:
 
 
 def await_engines(session: Session, seconds: float) -> bool:
-    """Look until all engines run, are registered and see each other. False if that takes too long."""
+    """Wait until all engines run, are registered and see each other. False if that takes too long."""
     try:
         return wait_until(
             lambda: summarize(gather_facts(session)).healthy,

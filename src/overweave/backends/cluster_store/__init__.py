@@ -1,1 +1,1 @@
-"""The overlay of Docker up to 20.10, with a store in Consul or etcd: the steps to it. Pure."""
+"""A store in Consul or etcd, for Docker up to 20.10. `backend.py` is its entry."""

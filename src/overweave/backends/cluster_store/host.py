@@ -228,16 +228,6 @@ def write_credentials(facts: FleetFacts, host: HostFacts, certificate: Secret | 
     return steps
 
 
-def running(host: HostFacts) -> bool:
-    """Whether the host's engine runs."""
-    return isinstance(host.engine, Engine) and host.engine.running
-
-
-def uses_store(host: HostFacts) -> bool:
-    """Whether the unit of the host's engine has the flags of a cluster store."""
-    return isinstance(host.unit, Unit) and host.unit.uses_store
-
-
 def has_containers(host: HostFacts) -> bool:
     """Whether the host has containers besides the store's."""
     containers = host.engine.containers if isinstance(host.engine, Engine) else ()
@@ -246,7 +236,7 @@ def has_containers(host: HostFacts) -> bool:
 
 def carries_nothing(host: HostFacts) -> bool:
     """Whether it is certain that a host has no store, and no data of one."""
-    return running(host) and store_agent.find_part(host) is None and not store_agent.has_data(host)
+    return host.running and store_agent.find_part(host) is None and not store_agent.has_data(host)
 
 
 def _holds_other_secrets(facts: FleetFacts, host: HostFacts) -> bool:

@@ -87,7 +87,7 @@ def host_steps(situation: Situation, name: str) -> HostSteps:
     run, wait = _run_and_wait(situation, name, restarts=bool(restart))
     units = _units(situation, name)
     # The boot unit starts with the engine, and takes a second of a processor to find that it has no overlay.
-    if not restart or cluster_host.uses_store(host) or not cluster_host.running(host):
+    if not restart or host.uses_store or not host.running:
         files, units = [*files, *units], []
     uploads = [step for step in provide_images(fleet, host) if step.archive is not None]
     if not fleet.store.in_engine:
@@ -97,7 +97,7 @@ def host_steps(situation: Situation, name: str) -> HostSteps:
     if name not in situation.stop_together:
         # A server that restarts does not count for the quorum until it has found the leader.
         return HostSteps(_beside(uploads, files), engine=[*in_order(host, restart, run), *units, *wait])
-    if not cluster_host.running(host):
+    if not host.running:
         return HostSteps([*files, *restart])
     # The probe's image is uploaded while the store elects its leader.
     first = [step for step in uploads if step.image == fleet.store.image]
@@ -200,5 +200,5 @@ def _wait_for_quorum(situation: Situation, name: str, run: Sequence[Step]) -> li
 def _needs_leader_to_start(fleet: Fleet, host: HostFacts) -> bool:
     """Whether the engine would hang until the store answers: because of its containers on an overlay, or of
     etcd servers that don't run yet (46 s, measured)."""
-    waits_for_store = cluster_host.uses_store(host) and cluster_host.has_containers(host)
+    waits_for_store = host.uses_store and cluster_host.has_containers(host)
     return waits_for_store or (fleet.store.in_etcd and len(fleet.servers) > 1)

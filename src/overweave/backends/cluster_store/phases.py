@@ -30,7 +30,6 @@ from overweave.remote.steps import (
 
 from . import agent as store_agent
 from . import agent_steps, batches
-from . import host as cluster_host
 from .host_steps import HostSteps, Situation, host_steps
 
 
@@ -88,7 +87,7 @@ class Deployment(Situation):
 
     @property
     def engines_run(self) -> bool:
-        return all(cluster_host.running(self.facts.hosts[name]) for name in self.fleet.names)
+        return all(self.facts.hosts[name].running for name in self.fleet.names)
 
     @property
     def network_is_replaced(self) -> bool:

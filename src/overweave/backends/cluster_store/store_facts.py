@@ -16,7 +16,6 @@ from overweave.remote.facts.store import records as store_records
 from overweave.remote.facts.store.consul import Agent, Member
 
 from .gather import gather_for_store
-from .host import uses_store
 from .store_status import ConsulAnswers, EtcdAnswers, StoreState, summarize, summarize_etcd
 
 
@@ -36,7 +35,7 @@ def status(session: Session) -> StoreState:
         engines={
             name: f"{address}:{ENGINE_PORT}"
             for name, host_facts in facts.hosts.items()
-            if uses_store(host_facts) and (address := host_facts.advertised)
+            if host_facts.uses_store and (address := host_facts.advertised)
         },
     )
     if isinstance(answers, EtcdAnswers):

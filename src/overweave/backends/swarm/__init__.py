@@ -1,1 +1,1 @@
-"""The overlay of the engines' own Swarm mode: the steps to it, its nodes and its managers. Pure."""
+"""The engines' own Swarm mode. `backend.py` is its entry."""

@@ -9,12 +9,10 @@ from overweave.overlay.addresses import Advertise, addresses, choose_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import ip
 
-from .nodes import member_of
-
 
 def manager_ports(facts: FleetFacts) -> dict[str, int]:
     """The TCP port at which each host manages the swarm, or would."""
-    members = {name: member_of(facts.hosts[name]) for name in facts.fleet.names}
+    members = {name: facts.hosts[name].member for name in facts.fleet.names}
     by_address = {a: port for member in members.values() for a, port in member.managers.items()}
     usual = min(by_address.values(), default=MANAGER_PORT)
     return {name: by_address.get(member.address, usual) for name, member in members.items()}
@@ -25,7 +23,7 @@ def control_addresses(facts: FleetFacts) -> dict[str, Advertise]:
     keeps the two apart (``--data-path-addr``)."""
     data, _ = addresses(facts)
     hosts = {name: facts.hosts[name] for name in data}
-    nodes = {name: ip(member.address) for name, host in hosts.items() if (member := member_of(host)).active}
+    nodes = {name: ip(member.address) for name, host in hosts.items() if (member := host.member).active}
     if all(address == hosts[name].advertised for name, address in nodes.items()):
         return data
     # The inventory's `advertise:` is the address for containers.
@@ -38,6 +36,6 @@ def control_addresses(facts: FleetFacts) -> dict[str, Advertise]:
 
 def routers(facts: FleetFacts, *, control: bool = False) -> dict[str, str]:
     """Nodes that are known by the address of a router in front of them, as in clouds, with that address."""
-    nodes = {name: host for name, host in facts.hosts.items() if member_of(host).active}
-    known = {n: ip(member_of(host).address) if control else host.advertised for n, host in nodes.items()}
+    nodes = {name: host for name, host in facts.hosts.items() if host.member.active}
+    known = {n: ip(host.member.address) if control else host.advertised for n, host in nodes.items()}
     return {name: address for name, address in known.items() if nodes[name].is_behind(address)}

@@ -6,18 +6,14 @@ from overweave.core.printable import one_line
 from overweave.remote.facts.engine import NOBODYS, Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.swarm.nodes import ACTIVE, Member, Node
-
-
-def member_of(host: HostFacts) -> Member:
-    return host.engine.member if isinstance(host.engine, Engine) else Member()
+from overweave.remote.facts.swarm.nodes import ACTIVE, Node
 
 
 def hosts_by_node(facts: FleetFacts) -> dict[str, str]:
     """The hosts' names by the ids of their nodes. A locked engine does not know its own id."""
     hosts = {node: name for name in facts.hosts if (node := facts.node_id(name))}
     for name, host in facts.hosts.items():
-        if member_of(host).there and not member_of(host).node:
+        if host.member.there and not host.member.node:
             hosts |= {node.id: name for node in _nodes(facts) if node.id not in hosts and _is_at(node, host)}
     return hosts
 

@@ -71,7 +71,7 @@ class Deployment:
 
     @cached_property
     def members(self) -> dict[str, Member]:
-        return {name: swarm_nodes.member_of(self.facts.hosts[name]) for name in self.fleet.names}
+        return {name: self.facts.hosts[name].member for name in self.fleet.names}
 
     @cached_property
     def lost_nodes(self) -> list[Node]:

@@ -41,7 +41,7 @@ from overweave.remote.steps import (
 )
 
 from .endpoints import control_addresses, manager_ports
-from .nodes import hosts_by_node, member_of
+from .nodes import hosts_by_node
 from .phases import remove_node
 from .preflight import swarm_nodes
 from .strays import clones, describe_clone
@@ -105,7 +105,7 @@ def make_note(facts: FleetFacts, name: str, seats: Seats) -> Rejoin:
 def _stand_in(facts: FleetFacts, name: str) -> str:
     """A worker that can take the swarm's state from its only manager."""
     assert facts.swarm is not None
-    host, old = facts.hosts[name], member_of(facts.hosts[name]).address
+    host, old = facts.hosts[name], facts.hosts[name].member.address
     workers = [node.id for other in facts.fleet.names if other != name and (node := facts.node(other))]
     down = [node.name for node in facts.swarm.nodes.values() if not node.ready]
     if not host.interfaces.holding(old):
@@ -144,7 +144,7 @@ class Turn:
 
     @property
     def is_back(self) -> bool:
-        return self.has_left and member_of(self.host).there
+        return self.has_left and self.host.member.there
 
     @property
     def seats(self) -> Seats:
@@ -206,7 +206,7 @@ def change_tunnel(turn: Turn) -> tuple[Stage, ...]:
 
 def join(turn: Turn) -> Stage:
     """Join with the new address, in the role and with the labels of before."""
-    name, note, manager = turn.name, turn.note, member_of(turn.facts.hosts[turn.via])
+    name, note, manager = turn.name, turn.note, turn.facts.hosts[turn.via].member
     steps: list[Step] = [
         *boot_unit.install(name, turn.host.boot, turn.address, {}),
         *address_unit.update(turn.facts.fleet.host(name), turn.host.address_unit, turn.address),

@@ -10,7 +10,7 @@ from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import LOCKED, READY, Node
 
-from .nodes import drained, foreign_nodes, hosts_by_node, member_of
+from .nodes import drained, foreign_nodes, hosts_by_node
 
 
 class SwarmStatus(Status):
@@ -96,7 +96,7 @@ def describe_unlisted(node: Node) -> str:
 
 
 def _node_down(facts: FleetFacts, name: str) -> str:
-    member, node = member_of(facts.hosts[name]), facts.node(name)
+    member, node = facts.hosts[name].member, facts.node(name)
     if member.state == LOCKED:
         return "the manager is locked"
     if not member.there or (facts.swarm and node is None):

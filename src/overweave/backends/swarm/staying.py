@@ -15,7 +15,6 @@ from overweave.remote.facts.swarm.nodes import READY
 from overweave.remote.steps import some
 
 from . import nodes as swarm_nodes
-from .nodes import member_of
 from .occupied import dead
 
 
@@ -33,7 +32,7 @@ def refusals(facts: FleetFacts) -> list[Refused]:
 
 
 def _nobody_can_tell(facts: FleetFacts, joined: Sequence[str]) -> Refused:
-    managers = [name for name in facts.fleet.names if member_of(facts.hosts[name]).manager]
+    managers = [name for name in facts.fleet.names if facts.hosts[name].member.manager]
     if not managers:
         return Refused(
             f"{some(joined)} can't tell what users have in the swarm: none of its managers answers",
@@ -53,7 +52,7 @@ def staying(facts: FleetFacts) -> dict[str, str]:
     needs it. If a deployment has created the swarm, no host leaves while users have anything in it.
     """
     joined = joined_by_deployment(facts)
-    if managers_from_before(facts) or not any(member_of(host).manager for host in facts.hosts.values()):
+    if managers_from_before(facts) or not any(host.member.manager for host in facts.hosts.values()):
         users = {name: _containers_in_swarm(facts.hosts[name]) for name in joined}
         return {name: f": it runs {some(containers)}" for name, containers in users.items() if containers}
     contents = _users_contents(facts)
@@ -105,14 +104,14 @@ def joined_by_deployment(facts: FleetFacts) -> list[str]:
     return [
         name
         for name, host in hosts.items()
-        if member_of(host).there and host.before is not None and not host.before.swarm
+        if host.member.there and host.before is not None and not host.before.swarm
     ]
 
 
 def managers_from_before(facts: FleetFacts) -> list[str]:
     """Managers of a swarm that is older than the deployment. They stay, and remove the nodes of the
     others."""
-    members = {name: member_of(facts.hosts[name]) for name in facts.fleet.names}
+    members = {name: facts.hosts[name].member for name in facts.fleet.names}
     joined = joined_by_deployment(facts)
     return [
         name for name, member in members.items() if member.active and member.manager and name not in joined

@@ -12,7 +12,7 @@ from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts
 from overweave.remote.facts.swarm.rejoin import Seats
 
 from .managers import running_engine
-from .nodes import former_nodes, member_of
+from .nodes import former_nodes
 
 INTERRUPTED = "a run that led it out of the swarm and in again was interrupted"
 
@@ -51,7 +51,7 @@ def strays(facts: FleetFacts) -> list[Stray]:
             found.append(Stray(name, Kind.CLONE, describe_clone(copies[name])))
         elif host.rejoining:
             found.append(Stray(name, Kind.UNDER_WAY, INTERRUPTED, records))
-        elif not member_of(host).there:
+        elif not host.member.there:
             found.append(Stray(name, Kind.LEFT, "the engine has left the swarm", records))
         elif why := _cut_off(facts, name, managers):
             found.append(Stray(name, Kind.CUT_OFF, why, (node,) if node else ()))
@@ -64,7 +64,7 @@ def strays(facts: FleetFacts) -> list[Stray]:
 
 
 def _cut_off(facts: FleetFacts, name: str, managers: set[str]) -> str:
-    member, node = member_of(facts.hosts[name]), facts.node(name)
+    member, node = facts.hosts[name].member, facts.node(name)
     knows_them = not managers.isdisjoint(member.managers)
     if node is None:
         return "somebody has removed its node from the swarm" if knows_them and not member.manager else ""
@@ -80,9 +80,7 @@ def clones(facts: FleetFacts) -> dict[str, str]:
     def is_original(name: str) -> tuple[bool, bool]:
         host = facts.hosts[name]
         anchors = (c.name for c in anchor.existing_anchors(facts.fleet, host.engine))
-        return bool(host.interfaces.holding(member_of(host).address)), anchor.name(
-            facts.fleet, name
-        ) in anchors
+        return bool(host.interfaces.holding(host.member.address)), anchor.name(facts.fleet, name) in anchors
 
     by_node: dict[str, list[str]] = {}
     for name in facts.fleet.names:

@@ -17,7 +17,6 @@ from overweave.remote.facts.swarm.nodes import Member
 from overweave.remote.steps import ChangeRole, LeaveSwarm, Plan, RemoveNetwork, RemoveNode, Stage, Step
 
 from . import nodes as swarm_nodes
-from .nodes import member_of
 from .phases import remove_node
 from .staying import joined_by_deployment, managers_from_before, staying
 
@@ -53,7 +52,7 @@ class Teardown:
 
     @cached_property
     def members(self) -> dict[str, Member]:
-        return {name: member_of(self.facts.hosts[name]) for name in self.fleet.names}
+        return {name: self.facts.hosts[name].member for name in self.fleet.names}
 
     @cached_property
     def manager(self) -> str:

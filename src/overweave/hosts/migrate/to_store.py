@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from overweave.backends.cluster_store import drop_in
-from overweave.backends.swarm.nodes import member_of
 from overweave.overlay import anchor, boot_unit
 from overweave.overlay.network import remove_left_over_probes
 from overweave.overlay.phases import make_plan_of
@@ -82,7 +81,7 @@ class MoveBack:
     def manager(self) -> str:
         """Another manager that is in the swarm still; "" for none."""
         hosts = (n for n in self.site.order if self.site.joined(n) and n not in self.back)
-        return next((n for n in hosts if member_of(self.site.host(n)).manager), "")
+        return next((n for n in hosts if self.site.host(n).member.manager), "")
 
     @cached_property
     def reconnections(self) -> list[RewireContainer]:
@@ -115,7 +114,7 @@ def stop_containers(move: MoveBack) -> Stage:
 
 def leave_swarm(move: MoveBack) -> Iterator[Stage]:
     """Make a manager a worker, let the host leave the swarm, and take its node off the list."""
-    name, manager, member = move.name, move.manager, member_of(move.site.host(move.name))
+    name, manager, member = move.name, move.manager, move.site.host(move.name).member
     if not member.there:
         return
     if manager and member.manager:

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 
-from overweave.backends.swarm.nodes import member_of
 from overweave.core.model import SWARM, Fleet
 from overweave.overlay.addresses import Advertise, addresses
 from overweave.overlay.backend import with_backend
@@ -60,7 +59,7 @@ class Site:
         """Hosts that are already in the swarm come first, led by a manager. Hosts with the store come last,
         because it stops with their engines."""
         names = sorted(self.fleet.names, key=lambda name: (not self.joined(name), name in self.with_store))
-        first = next((n for n in names if self.joined(n) and member_of(self.host(n)).manager), "")
+        first = next((n for n in names if self.joined(n) and self.host(n).member.manager), "")
         first = first or next((n for n in names if n in self.managers), names[0])
         return (first, *(n for n in names if n != first))
 
@@ -76,7 +75,7 @@ class Site:
         return self.facts.hosts[name]
 
     def joined(self, name: str) -> bool:
-        return member_of(self.host(name)).there
+        return self.host(name).member.there
 
     def has_flags(self, name: str) -> bool:
         """Whether the host's engine uses a store, or will from its next start."""

@@ -8,7 +8,7 @@ import pytest
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import deployed
 
-from overweave.backends.swarm.nodes import foreign_nodes, hosts_by_node, lost_nodes, member_of
+from overweave.backends.swarm.nodes import foreign_nodes, hosts_by_node, lost_nodes
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.swarm.nodes import Member, SwarmFacts
 
@@ -57,4 +57,4 @@ def test_a_host_that_is_locked_is_the_node_at_its_address():
 
 def test_a_host_without_an_engine_is_in_no_swarm():
     host = Site(inventory_of(1)).facts().hosts["host1"]
-    assert member_of(replace(host, engine=Absent("no Docker"))) == Member()
+    assert replace(host, engine=Absent("no Docker")).member == Member()
