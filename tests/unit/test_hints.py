@@ -27,7 +27,7 @@ COMPOSED = {"FleetError", "Interrupted"}
 """Its parts have theirs, and nobody is told what to do behind Ctrl-C."""
 CAUGHT = {
     # cli/store.py and store/backup/on_hosts.py say which file, and what to name instead.
-    "store/backup/format.py": 2,
+    "backends/cluster_store/backup/format.py": 2,
     "remote/facts/store/etcd_keys.py": 1,
     "remote/facts/store/snapshot.py": 2,
     # A host that can't take part is a value: its message alone is told in the report.
