@@ -26,7 +26,7 @@ KINDS = {
 COMPOSED = {"FleetError", "Interrupted"}
 """Its parts have theirs, and nobody is told what to do behind Ctrl-C."""
 CAUGHT = {
-    # cli/store.py and store/backup/on_hosts.py say which file, and what to name instead.
+    # cli/store.py and backup/on_hosts.py say which file, and what to name instead.
     "backends/cluster_store/backup/format.py": 2,
     "remote/facts/store/etcd_keys.py": 1,
     "remote/facts/store/snapshot.py": 2,

@@ -1,7 +1,7 @@
 """`fab add-host`: a deployment that changes only the new hosts.
 
 1. Look at all hosts. A fault of a new host stops the task; a fault of another host is a warning.
-2. Plan the phases of `overlay/cluster_store/deploy.py` or `overlay/swarm_mode/deploy.py`. On a new host:
+2. Plan the phases of the backend's `deploy.py`. On a new host:
    - Note how the host is, and bring images and the boot unit.
    - With a cluster store: give the engine the cluster flags, and restart it: it registers and joins the
      gossip. If the store has several Consul servers, run an agent of it.
