@@ -117,7 +117,7 @@ def test_a_wire_that_drops_frames_of_other_macs_is_told(apart):
     apart.mend()
     path = apart.folder / "networks.yml"
     proof = apart.fab("validate-overlay", "--network", "lan", "-H", "host1,host2", inventory=path).ok()
-    assert "all of 4 tries" in proof.out
+    assert "all 4 probes" in proof.out
     assert apply(apart, {}, "--yes").status == 0
 
 
