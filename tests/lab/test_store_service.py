@@ -111,6 +111,11 @@ def test_settings_that_consul_does_not_take_stop_nothing_and_are_taken_back(move
     assert "host1: the store does not start:\n" in failed.said
     assert "no_such_key" in failed.said
     assert "  changes rolled back on host1" in failed.said.splitlines()
+    wait_for(
+        lambda: not moved.do("host1", f"systemctl list-jobs --no-legend {UNIT} | grep {UNIT} || :"),
+        60,
+        "its job",
+    )
     assert (pid(moved), moved.do("host1", "cat /etc/overweave/consul.json")) == before
 
 

@@ -125,6 +125,10 @@ _OLD_SERVICE = """\
 printf %s {text} > {path}.new && mv {path}.new {path} && systemctl daemon-reload || exit
 systemctl --quiet enable {unit}
 systemctl reset-failed {unit} 2> /dev/null
+# One that has run since before this note never got the new settings.
+since=$(TZ=UTC systemctl show -p ActiveEnterTimestamp --value {unit})
+[ {verb} = restart ] && systemctl --quiet is-active {unit} &&
+  [ "$(date -d "$since" +%s)" -lt "$(stat -c %Y "$0")" ] && exit
 # At a boot its engine waits for it, and it for this.
 systemctl --no-block {verb} {unit}
 """
