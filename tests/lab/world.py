@@ -65,7 +65,8 @@ def begin(bed: Bed, *, swarm: bool) -> None:
     if not swarm:
         # An engine shows networks in another way once it has restarted, and this one will.
         for host in bed.hosts:
-            bed.do(host.name, "systemctl restart docker; docker start by-hand")
+            # Under load, an engine may leave a container with a restart policy stopped.
+            bed.do(host.name, "systemctl restart docker; docker start by-hand blog-db-1 blog-web-1")
         return
     first, *others = bed.hosts
     bed.do(first.name, f"docker swarm init --advertise-addr {first.address}")
