@@ -136,6 +136,10 @@ FORMER = {
                 "printf %s 'old\n' > /a/u.new && mv /a/u.new /a/u && systemctl daemon-reload || exit\n"
                 "systemctl --quiet enable u.service\n"
                 "systemctl reset-failed u.service 2> /dev/null\n"
+                "# One that has run since before this note never got the new settings.\n"
+                "since=$(TZ=UTC systemctl show -p ActiveEnterTimestamp --value u.service)\n"
+                "[ restart = restart ] && systemctl --quiet is-active u.service &&\n"
+                '  [ "$(date -d "$since" +%s)" -lt "$(stat -c %Y "$0")" ] && exit\n'
                 "# At a boot its engine waits for it, and it for this.\n"
                 "systemctl --no-block restart u.service\n",
             ),
