@@ -18,6 +18,8 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan
 
+from .proof.again import SETTLE_SECONDS
+
 if TYPE_CHECKING:
     from .addresses import Advertise
     from .backend_checks import Checks
@@ -42,7 +44,7 @@ class Backend(ABC):
     """A host keeps the address with which it joined, whatever the inventory says later."""
     ipv6 = False
     """Hosts may advertise IPv6 addresses."""
-    settle_seconds = 35.0
+    settle_seconds = SETTLE_SECONDS
     """How long engines may take to learn of each other's containers after a change."""
 
     # The parts that most runs don't need, and so don't import.
@@ -145,7 +147,7 @@ class Backend(ABC):
         """What is missing; empty if nothing is. Pure."""
 
     def gossip_to_join(self, facts: FleetFacts) -> dict[str, str]:
-        """The addresses at which an engine has to be told of the others after its restart."""
+        """The hosts' gossip addresses, if an engine does not rejoin by itself after a restart."""
         return {}
 
     def write_proof(self, session: Session, value: bytes) -> None:

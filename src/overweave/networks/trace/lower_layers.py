@@ -14,7 +14,6 @@ from overweave.overlay.layers import cause_of
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.interface import settle_tunnel
 from overweave.overlay.tunnel.relays import relays_of
-from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import gather_host
 
@@ -56,7 +55,7 @@ def _gather(session: Session) -> FleetFacts:
     engines of a swarm are asked."""
     names = session.fleet.names
     hosts = each(names, lambda name: gather_host(session.hosts[name], HANGS), cancel=session.cancel).all()
-    if not any(isinstance(host.unit, Unit) and host.unit.uses_store for host in hosts.values()):
+    if not any(host.uses_store for host in hosts.values()):
         return session.look(lambda: gather_facts(session))
     session.fleet = settle_tunnel(with_backend(session.fleet, hosts), hosts)
     return FleetFacts(session.fleet, hosts)

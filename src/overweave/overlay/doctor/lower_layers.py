@@ -46,10 +46,10 @@ def outages(session: Session, facts: FleetFacts, red: Collection[tuple[str, str]
         facts = replace(facts, fleet=fleet, hosts={**facts.hosts, **more.all()})
     facts = replace(facts, machines=gather_machines(session, facts))
     live = Live(facts, {}, None)
-    checks = (preflight_findings, *OF_A_TUNNEL)
+    checks, places = (preflight_findings, *OF_A_TUNNEL), find(live)
     found = [
         *routes.findings(facts, red),
-        *(one.finding for check in checks for one in check(live, find(live))),
+        *(one.finding for check in checks for one in check(live, places)),
     ]
     return folded(filter(breaks, dict.fromkeys(found)), relays_of(facts))
 
