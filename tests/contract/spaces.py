@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import subprocess
 from contextlib import contextmanager
@@ -27,7 +26,7 @@ class Space:
 
     name: str
     address: str
-    path: str = os.environ["PATH"]
+    path: str = "/usr/sbin:/usr/bin:/sbin:/bin"
     processes: list[subprocess.Popen] = field(default_factory=list)
 
     @property
@@ -43,6 +42,7 @@ class Space:
             stderr=subprocess.DEVNULL,
         )
         its.close()
+        ours.sendall(command.stdin_bytes())
         self.processes.append(process)
         return ours
 

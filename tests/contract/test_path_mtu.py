@@ -31,7 +31,7 @@ def test_a_path_that_drops_large_packets_silently_is_found_without_icmp(spaces):
     assert bottleneck(spaces, (ONE, TWO), (ONE, THREE)) == Bottleneck(1437, ONE, THREE)
 
 
-def test_a_host_without_perl_and_a_dead_path_are_left_out(spaces, tmp_path):
+def test_a_host_without_python_and_a_dead_path_are_left_out(spaces, tmp_path):
     must("ip", "-n", f"{PREFIX}0", "link", "set", "port2", "down")
     spaces[THREE].do("iptables", "-A", "INPUT", "-m", "length", "--length", "1438:", "-j", "DROP")
     for program in ("sh", "cat"):

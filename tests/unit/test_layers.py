@@ -12,6 +12,7 @@ import pytest
 SOURCE = Path(__file__).parents[2] / "src" / "overweave"
 
 LAYERS = (
+    {"agent"},
     {"core"},
     {"inventory", "remote", "lab"},
     {"overlay"},

@@ -14,13 +14,13 @@ SUDO_PASSWORD = "overweave-lab"  # noqa: S105 - of a throw-away host that only t
 PACKAGES = (
     *("systemd", "systemd-sysv", "dbus", "openssh-server", "sudo", "docker.io", "pigz", "busybox-static"),
     *("iproute2", "iptables", "nftables", "iputils-ping", "curl", "ca-certificates"),
-    *("procps", "kmod", "tcpdump", "ethtool"),
+    *("procps", "kmod", "tcpdump", "ethtool", "python3"),
 )
 
 # Older suites have only the first Compose, in Python.
 COMPOSE = ("docker-cli", "docker-compose")
 
-# They need Python and make an image 10 % larger. One suite is enough to test them.
+# One suite is enough to test them.
 FIREWALLS = ("ufw", "firewalld")
 
 # Lab hosts need no console logins and no updates, and every unit costs boot time on every host.

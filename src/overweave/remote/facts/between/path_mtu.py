@@ -1,4 +1,4 @@
-"""Finds the smallest path MTU between the endpoints of the tunnel (templates/path-mtu.pl)."""
+"""Finds the smallest path MTU between the endpoints of the tunnel (agent/path_mtu.py)."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 
 from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import Clock, Reader
+from overweave.remote.agent import Program
 from overweave.remote.facts.parsing import number
-from overweave.remote.perl_program import Program
 
 Pair = tuple[str, str]
 Probe = Callable[[Collection[Pair], Sequence[int]], Mapping[Pair, int]]
@@ -21,7 +21,6 @@ STEPS = 24
 """Sizes in one round of the search. Three rounds find any MTU up to 14,000 to the byte."""
 MOST_SEARCHES = 6
 START_SECONDS, ARRIVAL_SECONDS, LIFE_SECONDS = 10.0, 1.0, 120
-OUTPUT_LIMIT = 1 << 20
 
 
 @dataclass(frozen=True)
@@ -51,8 +50,8 @@ def find_bottleneck(
     programs: dict[str, Program[_Arrivals]] = {}
 
     def start(name: str) -> bool:
-        words = ("host", token, str(numbers[name]), str(port), str(LIFE_SECONDS))
-        program = Program(readers[name], "path-mtu.pl", words, _Arrivals(token), limit=OUTPUT_LIMIT)
+        arguments = numbers[name], port
+        program = Program(readers[name], "path_mtu", token, arguments, _Arrivals(), seconds=LIFE_SECONDS)
         programs[name] = program
         program.listen(lambda report: bool(report.state), START_SECONDS, clock, cancel)
         return program.report.state == "ready"
@@ -115,14 +114,13 @@ def _mtu_of(pair: Pair, size: int, probe: Probe) -> int:
 class _Arrivals:
     """What one program has reported. ``largest`` is by the number of the sender."""
 
-    token: str
     state: str = ""
     largest: dict[int, int] = field(default_factory=dict)
 
-    def line(self, data: bytes, /) -> None:
-        match data.decode(errors="replace").split():
-            case [self.token, _, "came", sender, size]:
+    def read(self, words: list[str], /) -> None:
+        match words:
+            case ["came", sender, size]:
                 if (known := number(sender)) is not None:
                     self.largest[known] = number(size) or 0
-            case [self.token, _, state, *_]:
+            case [state, *_]:
                 self.state = state
