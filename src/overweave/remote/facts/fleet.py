@@ -82,6 +82,34 @@ class FleetFacts:
         return replace(self, fleet=fleet)
 
     @cached_property
+    def engines(self) -> Mapping[str, Engine]:
+        """The installed engines by host, whether they run or not."""
+        return {name: host.engine for name, host in self.hosts.items() if isinstance(host.engine, Engine)}
+
+    @property
+    def ipv4_addresses(self) -> set[str]:
+        return {address for host in self.hosts.values() for address in host.ipv4_addresses}
+
+    def host_at(self, address: str) -> str:
+        """The host that has an address, "" if none does."""
+        return next((name for name, host in self.hosts.items() if host.interfaces.holding(address)), "")
+
+    @property
+    def led_store(self) -> StoreFacts | None:
+        """The store, if it has a leader."""
+        return self.store if self.store and self.store.leader else None
+
+    @property
+    def led_swarm(self) -> SwarmFacts | None:
+        """The swarm, if it has a leader."""
+        return self.swarm if self.swarm and self.swarm.leader else None
+
+    @property
+    def nodes(self) -> Mapping[str, Node]:
+        """The swarm's nodes by id; none if no manager answers."""
+        return self.swarm.nodes if self.swarm else {}
+
+    @cached_property
     def has_engine_without_token(self) -> bool:
         """Whether an engine uses the store without its token. Access control would lock it out."""
         token = self.credentials.engine if self.credentials else None
@@ -101,19 +129,9 @@ class FleetFacts:
 
     def node(self, name: str) -> Node | None:
         """A host's node as the managers see it. None if they know none, or were not asked."""
-        return self.swarm.nodes.get(self.node_id(name)) if self.swarm else None
+        return self.nodes.get(self.node_id(name))
 
     def manager(self, names: Iterable[str], *, besides: str = "") -> str:
         """The first of these hosts whose engine is a manager that the others reach, "" if there is none."""
-        nodes = self.swarm.nodes if self.swarm else {}
-        return next(
-            (
-                name
-                for name in names
-                if name != besides
-                and isinstance(engine := self.hosts[name].engine, Engine)
-                and (node := nodes.get(engine.member.node))
-                and node.manager == REACHABLE
-            ),
-            "",
-        )
+        nodes = ((name, self.nodes.get(self.hosts[name].member.node)) for name in names if name != besides)
+        return next((name for name, node in nodes if node and node.manager == REACHABLE), "")

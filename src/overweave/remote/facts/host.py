@@ -43,7 +43,7 @@ from .boot_unit import BootUnit
 from .credentials import HostCredentials
 from .declared_networks import HostNotes
 from .docker_unit import Unit
-from .engine import DaemonJson, Engine
+from .engine import Container, DaemonJson, Engine, NetworkFact
 from .engine_death import await_engine
 from .identity import Identity
 from .interfaces import Interfaces, Route
@@ -122,6 +122,26 @@ class HostFacts:
     def running(self) -> bool:
         """Whether its engine runs."""
         return isinstance(self.engine, Engine) and self.engine.running
+
+    @property
+    def containers(self) -> tuple[Container, ...]:
+        return self.engine.containers if isinstance(self.engine, Engine) else ()
+
+    @property
+    def networks(self) -> tuple[NetworkFact, ...]:
+        return self.engine.networks if isinstance(self.engine, Engine) else ()
+
+    def network(self, name: str) -> NetworkFact | None:
+        return next((network for network in self.networks if network.name == name), None)
+
+    @property
+    def drop_in(self) -> str:
+        """The text of Overweave's drop-in for docker.service, "" without one."""
+        return self.unit.drop_in if isinstance(self.unit, Unit) else ""
+
+    @property
+    def ipv4_addresses(self) -> set[str]:
+        return {str(a.ip) for interface in self.interfaces.all for a in interface.addresses}
 
     @property
     def uses_store(self) -> bool:

@@ -11,13 +11,12 @@ from overweave.core.errors import EngineError, OverweaveError
 from overweave.core.model import Fleet
 from overweave.core.printable import one_line
 from overweave.core.protocols import Reader, unless_gone
-from overweave.remote.facts.store.records import Records
+from overweave.remote.facts.store.records import Endpoint, Network, Records
 from overweave.remote.facts.swarm.addresses import Assigned
 
 from . import attachments, containers, namespaces
 from .attachments import Attachment
-from .docker_unit import UNIT, Unit
-from .engine import Engine
+from .docker_unit import UNIT
 from .fleet import FleetFacts
 from .namespaces import Namespace
 from .parsing import NONSENSE
@@ -86,6 +85,16 @@ class Live:
     def with_fleet(self, fleet: Fleet) -> Live:
         return replace(self, facts=self.facts.with_fleet(fleet))
 
+    @property
+    def networks(self) -> Mapping[str, Network]:
+        """The recorded overlays by id."""
+        return self.records.networks if self.records else {}
+
+    @property
+    def endpoints(self) -> tuple[Endpoint, ...]:
+        """The recorded endpoints."""
+        return self.records.endpoints if self.records else ()
+
     @cached_property
     def vteps(self) -> Mapping[str, str]:
         """The addresses that the running engines advertise. Engines that advertise none are left out."""
@@ -95,12 +104,7 @@ class Live:
     @cached_property
     def carrying(self) -> tuple[str, ...]:
         """Hosts whose running engine has a cluster store, or is in a swarm."""
-        return tuple(
-            name
-            for name, host in self.facts.hosts.items()
-            if (isinstance(host.engine, Engine) and host.engine.member.active)
-            or (isinstance(host.unit, Unit) and host.unit.uses_store)
-        )
+        return tuple(name for name, host in self.facts.hosts.items() if host.member.active or host.uses_store)
 
 
 def gather_overlay(reader: Reader, *, engine_died: bool = False) -> HostLive:
