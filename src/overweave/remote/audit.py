@@ -10,12 +10,12 @@ import contextlib
 import json
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
 from overweave.core.command import change_script
 from overweave.core.errors import Interrupted, OverweaveError
+from overweave.core.frozen import frozen
 from overweave.core.parallel import Cancel, each
 from overweave.core.printable import one_line
 from overweave.core.protocols import Progress, Writer
@@ -74,7 +74,7 @@ printf %s "$from"
 ``$4`` is the address that the connection comes from, if it is known. The script prints that address."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Run:
     """One run of a task. ``who`` is user@machine. ``sudo_user`` became that user by sudo, "" if nobody
     did."""

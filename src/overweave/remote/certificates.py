@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from overweave.core.command import Secret
+from overweave.core.frozen import frozen
 
 AUTHORITY_YEARS = 10
 HOST_DAYS = 397
@@ -33,7 +34,7 @@ BROKEN = (ValueError, TypeError, UnsupportedAlgorithm, InvalidSignature, x509.Ex
 SUBJECT = (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME)
 
 
-@dataclass(frozen=True)
+@frozen
 class Wanted:
     """What a host's certificate must say. ``server`` is the name that Consul asks servers for, "" for a host
     without one; ``address`` is where others reach the host."""
@@ -50,7 +51,7 @@ class Wanted:
 OPERATOR_CERTIFICATE = Wanted("overweave", "127.0.0.1")
 
 
-@dataclass(frozen=True)
+@frozen
 class HostFile:
     """A host's file as it was read. ``certificate`` is None if there is none, or if the key belongs to
     another one. ``trusted`` are the authorities in the file."""
@@ -112,7 +113,7 @@ def fingerprint(text: str) -> str:
     return parse_certificate(text).fingerprint
 
 
-@dataclass(frozen=True)
+@frozen
 class Authority:
     """``text`` is its certificate and its key, in PEM."""
 

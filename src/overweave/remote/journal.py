@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from overweave.core.errors import EngineError, FleetError, OverweaveError
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 
 from .recent_logs import LATELY, STORE_ENDED, STORE_LOG
@@ -21,7 +21,7 @@ STORE_ANSWERS = r'Unexpected response code: \d+|msg="[\d/: ]+\[INFO\] serf: Even
 """An engine that says this gets its peers from the store."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Signature:
     """A line that is known, and what it means.
 
@@ -241,7 +241,7 @@ SIGNATURES = (
 """The most telling come first. A cause at the top may lead to messages at the bottom."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Cause:
     text: str
     remedy: str

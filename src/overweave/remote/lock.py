@@ -18,6 +18,7 @@ from random import uniform
 
 from overweave.core.command import Change, change_script
 from overweave.core.errors import CommandFailed, ConnectionProblem, DeadlineExceeded, OverweaveError, Refused
+from overweave.core.frozen import frozen
 from overweave.core.parallel import Cancel, each
 from overweave.core.printable import one_line
 from overweave.core.protocols import Clock, Progress, Stream, Writer
@@ -57,7 +58,7 @@ class Locked(Refused):
     """Another run has the lock of some hosts."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Holder:
     """Who has the lock of a host, in words. ``run`` is the id of that run, and ``host`` its name for the
     host; both are "" if it does not say them."""

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any
 
 from overweave.core.command import Change, change_script
+from overweave.core.frozen import frozen
 from overweave.core.render import render, script
 from overweave.remote.facts.before import FOLDER as STATE_FOLDER
 
@@ -37,7 +37,7 @@ TAKE_BACK = (f"{NOTES}/take-back", "now", UNIT, LINK)
 """The script and its arguments that take all noted changes back at once."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Note:
     """``text`` is a POSIX shell script that may run twice. ``kind`` says when it runs:
 

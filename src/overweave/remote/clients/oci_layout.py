@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 import tarfile
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from overweave.core.frozen import frozen
 from overweave.core.image_names import listed_name, parse_image_name
 
 MARK = "oci-layout"
@@ -21,7 +21,7 @@ END = bytes(2 * BLOCK)
 Files = Mapping[str, tarfile.TarInfo]
 
 
-@dataclass(frozen=True)
+@frozen
 class Manifest:
     """An image for one ``architecture``, "" if the layout does not say for which. ``layers`` and ``config``
     are digests."""

@@ -3,10 +3,10 @@ error."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from overweave.core.frozen import frozen
 
 
-@dataclass(frozen=True)
+@frozen
 class Absent:
     """``why`` completes the sentence "there is none: …"."""
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from overweave.core.command import Result, query
+from overweave.core.frozen import frozen
 
 from .before import FOLDER as STATE_FOLDER
 from .boot_unit import file_queries, files_there
@@ -21,7 +22,7 @@ ENABLED = f"/etc/systemd/system/docker.service.wants/{UNIT}"
 QUERIES = (query("test", "-e", ENABLED), *file_queries(FILES))
 
 
-@dataclass(frozen=True)
+@frozen
 class AddressUnit:
     """``files`` has the text of each file that exists, by path. ``enabled``: it runs before the engine."""
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
 
 from overweave.core.errors import EngineError
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.core.protocols import EngineReader, Json, unless_gone
 
@@ -15,7 +15,7 @@ from .parsing import reading_answer, text, texts
 PROJECT, SERVICE = "com.docker.compose.project", "com.docker.compose.service"
 
 
-@dataclass(frozen=True)
+@frozen
 class Attachment:
     """``endpoint`` is the endpoint's id, "" while the container does not run. ``created`` is in seconds
     since 1970. ``fixed``: the user chose the container's address. ``project`` and ``service`` are those of

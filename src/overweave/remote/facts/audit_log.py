@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
 from overweave.core.command import Query, Result, query_script
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.core.protocols import Reader
 from overweave.remote.audit import BEGIN, BROKEN_OFF, END, FILE, FOLDER, KEPT, LINE_LIMIT, STEP
@@ -30,7 +31,7 @@ true
 """
 
 
-@dataclass(frozen=True)
+@frozen
 class Entry:
     """One line of a log. ``about`` is the step. ``seconds`` is None if the line has none.
 
@@ -54,7 +55,7 @@ class Entry:
     error: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class AuditLog:
     """``broken`` has the beginnings of lines that Overweave did not write. ``cut``: the log has older
     lines."""

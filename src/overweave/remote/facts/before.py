@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
 
 from overweave.core.command import Result, query, query_file
+from overweave.core.frozen import frozen
 
 from .question import Question
 
@@ -18,7 +18,7 @@ MOVE = f"{FOLDER}/move.json"
 """This file exists while the host moves from a cluster store to a swarm: see `swarm.migrate`."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Before:
     """The names of the networks and the tags of the images that the host had. ``drop_in_folder``: the folder
     for drop-ins of docker.service existed. ``swarm``: the engine was in a swarm."""

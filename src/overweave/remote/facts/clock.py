@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 
 from overweave.core.command import query
+from overweave.core.frozen import frozen
 
 from .question import Question
 
 QUESTION = Question((query("date", "+%s.%N"),), lambda results: results[0].stdout)
 
 
-@dataclass(frozen=True)
+@frozen
 class Reading:
     """``ahead`` is the host's clock minus this machine's steady one, in seconds. The steady clock starts at
     any value, so only the difference of two readings has a meaning. A reading may be wrong by ``give``

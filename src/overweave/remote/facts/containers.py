@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from ipaddress import IPv4Address, ip_address
 
 from overweave.core.errors import EngineError
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.core.protocols import EngineReader, Json
 
@@ -17,7 +17,7 @@ SHARES = "container:"
 """The network mode of a container begins with this if it uses the network of another one."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Listed:
     """A container as its engine lists it."""
 
@@ -27,7 +27,7 @@ class Listed:
     running: bool
 
 
-@dataclass(frozen=True)
+@frozen
 class Endpoint:
     """The connection of a container to a network. ``address`` (IPv4) and ``mac`` are "" while the container
     does not run. ``prefix`` is the prefix length of the subnet. ``aliases`` are the container's other names
@@ -44,7 +44,7 @@ class Endpoint:
     fixed: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class ContainerFact:
     """A container as its engine shows it in detail.
 

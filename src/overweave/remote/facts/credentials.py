@@ -11,9 +11,10 @@ import secrets
 import uuid
 from base64 import b64encode
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 
 from overweave.core.command import Result, Secret, query_file
+from overweave.core.frozen import frozen
 from overweave.remote.stores.consul import FOLDER, SECRETS, TLS
 from overweave.remote.stores.etcd import TRUSTED
 
@@ -35,7 +36,7 @@ AGENT_RULES = 'node_prefix "" { policy = "write" }\nservice_prefix "" { policy =
 ENGINE_RULES = 'key_prefix "docker/" { policy = "write" }\nsession_prefix "" { policy = "write" }\n'
 
 
-@dataclass(frozen=True)
+@frozen
 class Credentials:
     """``gossip`` is the key that encrypts the gossip of the store's agents. An agent registers itself with
     the token ``agent``. ``engine`` gives access to the keys and sessions of engines, and ``management`` to
@@ -148,7 +149,7 @@ QUERIES = (
 )
 
 
-@dataclass(frozen=True)
+@frozen
 class HostCredentials:
     """``files`` has the text of each file that exists, by path. ``exposed`` are those that other users than
     root can read or own. ``running`` is the token of the running engine. ``certificate`` is the fingerprint

@@ -5,9 +5,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from overweave.core.command import Result, query_file, query_script
+from overweave.core.frozen import frozen
 
 from .before import FOLDER as STATE_FOLDER
 from .parsing import text_map
@@ -36,7 +37,7 @@ QUERIES = (
 )
 
 
-@dataclass(frozen=True)
+@frozen
 class HostNotes:
     """``connected`` has, for each network, the ids of the containers that were connected, by container name.
     ``text`` is the text of that file. ``shims`` has the text of each shim's unit by the network's name, and

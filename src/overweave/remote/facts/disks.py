@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from overweave.core.command import Result, query_script
+from overweave.core.frozen import frozen
 
 from .parsing import number
 from .question import Question
@@ -34,7 +34,7 @@ done
 """
 
 
-@dataclass(frozen=True)
+@frozen
 class Disk:
     """``free`` is in bytes. ``inodes`` is the number of free ones, None if the file system doesn't count
     them. ``for_images``: images are kept at ``path``."""

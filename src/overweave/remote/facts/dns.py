@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from ipaddress import IPv4Address
 
 from overweave.core.command import Result, query_script
+from overweave.core.frozen import frozen
 
 from .question import Question
 
@@ -19,7 +19,7 @@ QUERIES = (
 )
 
 
-@dataclass(frozen=True)
+@frozen
 class Names:
     """``knows_itself`` is None if that is unknown."""
 

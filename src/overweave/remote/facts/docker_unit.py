@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from posixpath import basename
 
 from overweave.core.command import Query, Result, query, query_file, query_script
+from overweave.core.frozen import frozen
 from overweave.core.protocols import Reader
 
 from .absent import Absent
@@ -59,7 +60,7 @@ QUERIES = (
 STORE_FLAG = "--cluster-store="
 
 
-@dataclass(frozen=True)
+@frozen
 class Unit:
     """The unit's settings, and the state of the engine.
 

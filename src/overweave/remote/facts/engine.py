@@ -5,12 +5,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Any
 
 from overweave.core.command import Result, query_file, query_script
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.errors import EngineError, EngineSilent
+from overweave.core.frozen import frozen
 from overweave.core.model import ETCD, PROBE_LABEL, SPEC_LABEL
 from overweave.core.protocols import EngineReader, Json, Reader, unless_gone
 from overweave.remote.facts.swarm.nodes import Member, parse_member
@@ -41,7 +42,7 @@ BUILT_WITH = query_script(
 )
 
 
-@dataclass(frozen=True)
+@frozen
 class Container:
     """A ``paused`` container is not ``running``. ``removes_itself``: a user started it, and the engine
     deletes it when it stops, also by a restart of the engine. ``mode`` is the network with which it was
@@ -58,7 +59,7 @@ class Container:
     id: str = field(default="", compare=False)
 
 
-@dataclass(frozen=True)
+@frozen
 class Engine:
     """An engine. While it is down or ``hangs``, only its version and stores are known.
 
@@ -110,7 +111,7 @@ class Engine:
         return next((c for c in self.containers if c.name == name), None)
 
 
-@dataclass(frozen=True)
+@frozen
 class Pool:
     """The addresses that an engine can assign on a network. ``range`` and ``gateway`` are "" if the network
     was created without them. ``reserved`` has, by name, addresses that the engine does not assign."""
@@ -121,7 +122,7 @@ class Pool:
     reserved: dict[str, str] = field(default_factory=dict)
 
 
-@dataclass(frozen=True)
+@frozen
 class NetworkFact:
     """A network as one engine shows it. ``options`` are those of the driver. ``internal``: it has no way out.
     Only swarm networks can be ``attachable``, so that plain containers may join them, or ``ingress``.
@@ -147,7 +148,7 @@ class NetworkFact:
         return self.ingress or (self.name, self.scope, self.attachable) == ("ingress", "swarm", False)
 
 
-@dataclass(frozen=True)
+@frozen
 class DaemonJson:
     """The ``settings`` in /etc/docker/daemon.json. ``error`` says why it can't be read, "" if it can."""
 
@@ -172,7 +173,7 @@ DAEMON_JSON = Question(
 )
 
 
-@dataclass(frozen=True)
+@frozen
 class Dockerd:
     """The engine's program. ``version`` is "" while it runs, because the engine itself reports it. ``stores``
     are the kinds of cluster stores that it is known to support: see `with_stores`."""

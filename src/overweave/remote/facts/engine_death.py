@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from overweave.core.command import query_script
 from overweave.core.errors import EngineError
+from overweave.core.frozen import frozen
 from overweave.core.parallel import meanwhile
 from overweave.core.printable import one_line
 from overweave.core.protocols import Reader
@@ -22,7 +23,7 @@ LOGGED = re.compile(r'level=(panic|fatal) msg="((?:[^"\\]|\\.)*)"(?: error="((?:
 POLL_SECONDS = 1.0
 
 
-@dataclass(frozen=True)
+@frozen
 class Death:
     """``line`` is "" if the engine has not died. ``loops``: it dies at each start, and systemd goes on."""
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 import shlex
-from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 
 from overweave.core.command import Query, Result
+from overweave.core.frozen import frozen
 
 from .docker_unit import UNIT
 from .parsing import properties
@@ -18,7 +18,7 @@ EXEMPT = re.compile(r"[\w.:/*-]{1,253}", re.ASCII)
 """The entries that are kept from a list of exempt hosts. Findings show them in a command."""
 
 
-@dataclass(frozen=True)
+@frozen
 class EngineProxy:
     """``url`` is "" without a proxy, and never has a user or a password. ``exempt`` is ``NO_PROXY``."""
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from overweave.core.command import Result, query_script
+from overweave.core.frozen import frozen
 from overweave.remote.firewall import iptables, nft
 from overweave.remote.firewall.rules import Table, Tool
 from overweave.remote.firewall.saved import SAVED, Key, parse_saved
@@ -42,7 +43,7 @@ QUERIES = (
 )
 
 
-@dataclass(frozen=True)
+@frozen
 class Firewall:
     """``tool`` is the variant behind the plain command `iptables`, which engines use. None without that
     command.

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import cached_property
 
 from overweave.core.errors import NoWayToPorts
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.remote.certificates import Issuer
 from overweave.remote.facts.between.path_mtu import Bottleneck
@@ -24,7 +25,7 @@ from .machine import Machine
 from .survey import Survey
 
 
-@dataclass(frozen=True)
+@frozen
 class StoreFacts:
     """``nodes`` are the engines registered in the store, as ``address:port``. ``networks`` and ``endpoints``
     are the ids of those in its records, None if nobody asked for them. ``admits``: the store knows the tokens
@@ -40,7 +41,7 @@ class StoreFacts:
     members: Mapping[str, str] = field(default_factory=dict)
 
 
-@dataclass(frozen=True)
+@frozen
 class FleetFacts:
     """The facts of the hosts of ``fleet``, which also says how these hosts should be.
 

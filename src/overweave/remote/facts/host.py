@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import cached_property
 from ipaddress import ip_address
 from posixpath import basename
 
 from overweave.core.command import query_script
 from overweave.core.errors import OverweaveError
+from overweave.core.frozen import frozen
 from overweave.core.parallel import meanwhile
 from overweave.core.printable import one_line
 from overweave.core.protocols import Reader
@@ -78,7 +79,7 @@ DROP_IN_FOLDER = Question(
 ADVERTISE = "--cluster-advertise="
 
 
-@dataclass(frozen=True)
+@frozen
 class HostFacts:
     """All facts of a host.
 

@@ -4,16 +4,16 @@ names."""
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from overweave.core.command import Result, query_script
+from overweave.core.frozen import frozen
 
 from .question import Question
 
 QUERIES = (query_script("uname -n; cat /etc/machine-id 2>/dev/null; true"),)
 
 
-@dataclass(frozen=True)
+@frozen
 class Identity:
     hostname: str
     machine_id: str

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 from typing import Any
 
 from overweave.core.command import Result, query
 from overweave.core.errors import CommandFailed
+from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6
 
 from .parsing import ipv4, objects, text, whole
@@ -23,7 +24,7 @@ QUERIES = (
 )
 
 
-@dataclass(frozen=True)
+@frozen
 class Interface:
     """``mtu`` is in bytes. ``addresses`` are IPv4 and ``addresses6`` IPv6: those of global scope, in the
     kernel's order, and temporary ones last."""
@@ -43,7 +44,7 @@ class Interface:
         return re.fullmatch(r"docker\d+|docker_gwbridge|br-[0-9a-f]{12}|veth.*", self.name) is not None
 
 
-@dataclass(frozen=True)
+@frozen
 class Route:
     """``gateway``: packets go through a router, so the destination is not on this link. ``router`` is the
     router's address, if the host says it."""
@@ -54,7 +55,7 @@ class Route:
     router: IPv4Address | None = None
 
 
-@dataclass(frozen=True)
+@frozen
 class Interfaces:
     all: tuple[Interface, ...]
     routes: tuple[Route, ...]

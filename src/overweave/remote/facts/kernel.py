@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 
 from overweave.core.command import Query, Result, query_script
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 
 from .parsing import number, table
@@ -68,7 +68,7 @@ BRIDGE = "bridge/bridge-nf-call-iptables"
 NEIGHBOURS = "ipv4/neigh/default/gc_thresh3"
 
 
-@dataclass(frozen=True)
+@frozen
 class Card:
     """``interface`` sends through the card ``name``, which may be itself. ``checksums``: the card computes
     the checksums of outgoing packets. None if that is unknown."""
@@ -79,7 +79,7 @@ class Card:
     checksums: bool | None
 
 
-@dataclass(frozen=True)
+@frozen
 class Kernel:
     """The abilities and settings of a kernel. A setting is None if the kernel does not have it.
 

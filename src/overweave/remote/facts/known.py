@@ -6,9 +6,10 @@ A bridge or a route that covers one of them cuts the host off from it, and perha
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 from typing import TYPE_CHECKING
+
+from overweave.core.frozen import frozen
 
 from .engine import Engine
 
@@ -21,7 +22,7 @@ SHARED = (IPv4Network("100.64.0.0/10"), IPv4Network("198.18.0.0/15"))
 """Carriers and some VPNs assign the first one, and tests of network devices use the second."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Known:
     """A subnet that a host needs. ``why`` says who needs it. ``common``: all hosts need it, such as the
     network that ssh comes from, or the one of the other hosts. ``wide``: it is a route to a whole private

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import cached_property
 
 from overweave.core.command import query_script
 from overweave.core.errors import EngineError, OverweaveError
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.core.printable import one_line
 from overweave.core.protocols import Reader, unless_gone
@@ -39,7 +40,7 @@ JOURNAL = query_script(_JOURNAL, UNIT)
 unit has said since the engine last ended well."""
 
 
-@dataclass(frozen=True)
+@frozen
 class HostLive:
     """The live facts of one host.
 
@@ -60,7 +61,7 @@ class HostLive:
     peers: Mapping[str, frozenset[str]] = field(default_factory=dict)
 
 
-@dataclass(frozen=True)
+@frozen
 class Live:
     """The live facts of a fleet.
 

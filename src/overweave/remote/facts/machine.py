@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from overweave.core.frozen import frozen
 from overweave.core.protocols import Clock, Reader
 
 from . import clock as clocks
@@ -22,7 +23,7 @@ from .systemd import Service
 from .vxlan_devices import VxlanDevice
 
 
-@dataclass(frozen=True)
+@frozen
 class Machine:
     """Facts of one host that only preflight needs. ``clock`` is None if the host's time can't be read."""
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 import json
 import secrets
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from typing import Any
 
 from overweave.core.command import Query, Result, query_script
 from overweave.core.errors import OverweaveError
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.core.render import script
 
@@ -28,7 +28,7 @@ FOLDER = "/var/run/docker/netns"
 names."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Link:
     """A network device. ``kind`` is ``vxlan``, ``bridge``, ``veth``, … or "" for hardware.
 
@@ -55,7 +55,7 @@ class Link:
     addresses6: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True)
+@frozen
 class Neighbour:
     address: str
     mac: str
@@ -63,7 +63,7 @@ class Neighbour:
     permanent: bool
 
 
-@dataclass(frozen=True)
+@frozen
 class Forwarding:
     """Packets for ``mac`` go to the host with the address ``vtep``, which is "" in the row of a local
     link."""
@@ -74,7 +74,7 @@ class Forwarding:
     permanent: bool
 
 
-@dataclass(frozen=True)
+@frozen
 class Route:
     """``destination`` is in CIDR form, or ``default``. ``gateway`` is "" if the destination is on the
     link."""
@@ -85,7 +85,7 @@ class Route:
     source: str
 
 
-@dataclass(frozen=True)
+@frozen
 class Namespace:
     """``inode`` identifies a namespace, which may have several paths."""
 
@@ -135,7 +135,7 @@ class Namespace:
         return where.get(macs.get(address, mac), "")
 
 
-@dataclass(frozen=True)
+@frozen
 class Look:
     """A query for namespaces, and the mark that separates the parts of its answer."""
 

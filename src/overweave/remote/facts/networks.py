@@ -10,10 +10,11 @@ import json
 import re
 import secrets
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import TypeVar
 
 from overweave.core.command import Result, query_script
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.core.protocols import Json, Reader
 from overweave.core.render import script
@@ -37,7 +38,7 @@ NONE_HERE = "ep-"
 ``buildDetailedNetworkResources``). On a network across many hosts, that is true of most."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Plug:
     """An endpoint as its network lists it. ``holder`` is the id of its container, or the name of a sandbox
     that the engine has for itself (``ingress-sbox``). It is "" if no sandbox of this host has the endpoint.
@@ -50,13 +51,13 @@ class Plug:
     mac: str
 
 
-@dataclass(frozen=True)
+@frozen
 class NetworkSeen:
     fact: NetworkFact
     plugs: tuple[Plug, ...]
 
 
-@dataclass(frozen=True)
+@frozen
 class HostNetworks:
     """``networks`` and ``containers`` are None if the engine did not list them, and ``problems`` says why.
 

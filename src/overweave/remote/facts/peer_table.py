@@ -7,7 +7,8 @@ is added to one that is not empty, or removed from one that does not become empt
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+
+from overweave.core.frozen import frozen
 
 from .parsing import ipv4
 
@@ -17,7 +18,7 @@ _SET = re.compile(r"peerDb(?:Add|Delete) transient condition - Key:([0-9.]{7,15}
 _ENTRY = re.compile(r"\{(dummy|[0-9a-f]{64}) ([0-9.]{7,15}) \d{1,2} 32 (true|false)\}")
 
 
-@dataclass(frozen=True)
+@frozen
 class Peer:
     """``local``: the entry is that of a container of this engine, made when it joined."""
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
 from overweave.core.command import Result, query_script
+from overweave.core.frozen import frozen
 from overweave.core.render import script
 
 from .dns import FILES, resolvers
@@ -26,7 +26,7 @@ QUERIES = (
 )
 
 
-@dataclass(frozen=True)
+@frozen
 class Peers:
     """``came_from`` is the address from which this run's ssh connection reaches the host, such as that of a
     jump host. None if it is unknown, or no IPv4 address."""

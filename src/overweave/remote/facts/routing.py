@@ -10,13 +10,14 @@ import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import Enum, auto
 from ipaddress import IPv4Address, IPv4Network
 from itertools import pairwise, repeat
 from typing import Any
 
 from overweave.core.command import Result, query_script
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.core.protocols import Reader
 
@@ -68,7 +69,7 @@ class Traffic(Enum):
     """Packets for the containers on one of the host's own bridges."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Flow:
     """Packets to ``addresses``, all of one family, that should leave by ``interface`` from the address
     ``source``. ``port`` is as in ``udp/4789``, "" for any."""
@@ -95,7 +96,7 @@ class Flow:
         return f"from {self.source}" if self.traffic is Traffic.CONTROL else ""
 
 
-@dataclass(frozen=True)
+@frozen
 class Lookup:
     """The answer to a route lookup. ``failure`` is a value of `FAILURES` or the kernel's words, "" if there
     is a route. ``prefix`` is the destination of the route that matched, "" for a single address."""
@@ -108,7 +109,7 @@ class Lookup:
     failure: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class Detour:
     """Addresses of a flow for which the kernel has chosen ``taken``, which is another interface or source
     than expected. ``prefix`` is the destination of that route. ``direct`` is the route that the expected
@@ -121,7 +122,7 @@ class Detour:
     direct: Lookup | None = None
 
 
-@dataclass(frozen=True)
+@frozen
 class Routing:
     """What is unexpected in a host's routing. ``tunnels`` are the interfaces of VPNs and other tunnels.
 

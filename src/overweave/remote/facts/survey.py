@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
+
+from overweave.core.frozen import frozen
 
 
-@dataclass(frozen=True)
+@frozen
 class Survey:
     """How packets get from host to host, at the port of the tunnel that is to be.
 

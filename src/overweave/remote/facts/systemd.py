@@ -4,9 +4,9 @@ files."""
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from overweave.core.command import Result, query
+from overweave.core.frozen import frozen
 
 from .parsing import number, properties
 from .question import Question
@@ -22,7 +22,7 @@ QUERIES = (
 )
 
 
-@dataclass(frozen=True)
+@frozen
 class Service:
     """``restarts`` counts how often systemd restarted the unit by itself. ``outdated``: the unit's files have
     changed since systemd read them."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from overweave.core.command import Result, query, query_script
+from overweave.core.frozen import frozen
 from overweave.core.protocols import Reader
 
 from .parsing import NONSENSE, text, whole
@@ -19,7 +19,7 @@ _THERE = query_script('for file; do [ ! -e "$file" ] || echo "$file"; done', *FI
 _ETHTOOL = 'command -v ethtool > /dev/null && ethtool -k "$1" && { ethtool -i "$1" || true; }'
 
 
-@dataclass(frozen=True)
+@frozen
 class LinkSettings:
     """``off`` are the features that are off, and neither fixed nor waiting for another one; None without
     ethtool. ``queue`` is the length of the queue for sending, None without one. ``tuned``: see `tuned`."""

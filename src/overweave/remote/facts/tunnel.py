@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network
 
 from overweave.core.command import Result, query_file, query_script
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.remote.packages import OWN as OWN_PACKAGES
 
@@ -93,7 +94,7 @@ QUERIES = (
 )
 
 
-@dataclass(frozen=True)
+@frozen
 class Tools:
     """What a host can run WireGuard with. ``wg``: it has the tools; ``kernel``: its kernel knows WireGuard;
     ``program``: it has ``wireguard-go``, which does the same outside of the kernel and needs ``device``,
@@ -120,7 +121,7 @@ def parse_key(text: str) -> str:
     return text.strip()
 
 
-@dataclass(frozen=True)
+@frozen
 class TunnelPeer:
     """Another host, as WireGuard knows it here. ``key`` is its public key. ``endpoint`` is the ADDRESS:PORT
     to which packets go, "" while that is unknown. ``handshake``: when the last one was, in seconds since
@@ -140,7 +141,7 @@ class TunnelPeer:
         return ipv4(self.endpoint.rpartition(":")[0])
 
 
-@dataclass(frozen=True)
+@frozen
 class RunningTunnel:
     """The interface as it runs. Its address and its MTU are in `Interfaces`."""
 
@@ -149,7 +150,7 @@ class RunningTunnel:
     peers: tuple[TunnelPeer, ...] = ()
 
 
-@dataclass(frozen=True)
+@frozen
 class TunnelFacts:
     """The tunnel of a host.
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 import shlex
-from dataclasses import dataclass
 
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 
 TABLE = "4789"
@@ -14,7 +14,7 @@ LOWEST = 2
 _REFUSES = re.compile(r"\b(unreachable|prohibit|blackhole|goto)\b")
 
 
-@dataclass(frozen=True)
+@frozen
 class Rule:
     """A line of ``ip rule``."""
 
@@ -35,7 +35,7 @@ class Rule:
         return f"`{self.priority}: {self.text}`"
 
 
-@dataclass(frozen=True)
+@frozen
 class Detour:
     """``way`` is the answer of ``ip route get``, "" if unknown. ``rules`` are those that come before the
     tunnel's own and may have given it; none if the tunnel's own rules or routes are gone."""

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import IPv4Interface
+
+from overweave.core.frozen import frozen
 
 from .parsing import ipv4, number, properties
 
 
-@dataclass(frozen=True)
+@frozen
 class Settings:
     """The text of interface.conf, which scripts read as shell variables. ``relays``: the host also passes
     on packets between others. ``keeps``: its own address, if the overlay knows it by that."""
@@ -41,7 +43,7 @@ KEEPALIVE = 25
 """Seconds. Shorter than any router remembers where a packet came from."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Entry:
     """What peers.conf says of another host.
 
@@ -91,7 +93,7 @@ def _addresses(text: str) -> tuple[str, ...]:
     return tuple(one.strip().removesuffix("/32") for one in text.split(","))
 
 
-@dataclass(frozen=True)
+@frozen
 class Routes:
     """The text of routes.conf: which packets go through the tunnel although their addresses are not in it.
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 from overweave.core.command import Result, query
+from overweave.core.frozen import frozen
 
 from .parsing import NONSENSE, objects, text, whole
 from .question import Question
@@ -19,7 +19,7 @@ MODES = {"external": "flow-based", "collect_metadata": "flow-based", "gbp": "gro
 """By the key that iproute2 prints. The kernel shares a port only among devices of one mode."""
 
 
-@dataclass(frozen=True)
+@frozen
 class VxlanDevice:
     """``port`` is of UDP. ``mode`` is a value of `MODES`, "" for a plain device as engines create them."""
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 import select
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 
 import paramiko
+
+from overweave.core.frozen import frozen
 
 CHUNK = 1 << 16
 TICK_SECONDS = 0.2
@@ -25,7 +26,7 @@ class EndlessOutput(Exception):
     """A command prints more than `OUTPUT_LIMIT`."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Ended:
     status: int
     out: bytes

@@ -7,7 +7,6 @@ import base64
 import hmac
 import threading
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from fnmatch import fnmatchcase
 from functools import lru_cache
@@ -17,6 +16,7 @@ import paramiko
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 
 CA, REVOKED = "@cert-authority", "@revoked"
@@ -24,7 +24,7 @@ HASHED = "|1|"
 _READING = threading.Lock()
 
 
-@dataclass(frozen=True)
+@frozen
 class Entry:
     """One line. ``marker`` is `CA`, `REVOKED` or "". ``key`` is in ssh's wire format."""
 
@@ -79,7 +79,7 @@ def _parse(file: Path, text: str) -> tuple[Entry, ...]:
     return tuple(entries)
 
 
-@dataclass(frozen=True)
+@frozen
 class Certificate:
     """A host's certificate. ``ca`` is the key that it names as its signer, in ssh's wire format."""
 

@@ -13,15 +13,16 @@ import base64
 import json
 import struct
 from collections.abc import Iterable
-from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
+
+from overweave.core.frozen import frozen
 
 WORD = 32
 HEAD, RUN = struct.Struct(">QQ"), struct.Struct(">IQ")
 MOST_RUNS = 1 << 16
 
 
-@dataclass(frozen=True)
+@frozen
 class AddressMask:
     """``runs`` are pairs: 32 bits, and how often they repeat."""
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import UTC, datetime
 
 from overweave.core.command import Result, query_script
+from overweave.core.frozen import frozen
 from overweave.remote.facts.before import FOLDER as STATE_FOLDER
 from overweave.remote.facts.boot_unit import file_queries, files_there
 from overweave.remote.facts.parsing import number, properties
@@ -35,7 +36,7 @@ systemctl show "$@" -p UnitFileState,ActiveState,LastTriggerUSec,InactiveEnterTi
 QUERIES = (query_script(LOOK, SERVICE_FILE, NAME, UNIT, SERVICE), *file_queries(FILES))
 
 
-@dataclass(frozen=True)
+@frozen
 class BackupUnit:
     """The backup timer of a host.
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from contextlib import closing
-from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from overweave.core.command import Result, query, query_script
 from overweave.core.errors import ConnectionProblem, UsageError
+from overweave.core.frozen import frozen
 from overweave.core.protocols import Reader
 from overweave.remote.facts.parsing import number
 
@@ -27,7 +27,7 @@ PATIENCE = 30.0
 """How many seconds a host may be silent while it sends a backup."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Kept:
     """A backup. ``index`` is that of raft, and ``consul`` the version that wrote it. ``size`` is in bytes,
     None if nobody asked for it."""

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import TypeVar
 
 from overweave.core.errors import StoreError
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.core.protocols import Json
 from overweave.core.store_protocols import ClusterStore
@@ -27,7 +27,7 @@ DURATION = re.compile(f"(?:{PART})+")
 T = TypeVar("T")
 
 
-@dataclass(frozen=True)
+@frozen
 class Member:
     """An agent. ``state`` is one of `STATES`, or an unknown number. ``id`` is the one in raft and in the
     catalog. ``version`` is that of its program."""
@@ -49,7 +49,7 @@ class Member:
         return self.state == STATES[LEFT]
 
 
-@dataclass(frozen=True)
+@frozen
 class Peer:
     """A server in raft's configuration. ``address`` has a port."""
 
@@ -59,7 +59,7 @@ class Peer:
     voter: bool
 
 
-@dataclass(frozen=True)
+@frozen
 class Raft:
     """The state of raft on one agent. ``last_contact`` with the leader was so many seconds ago, None for
     never."""
@@ -72,7 +72,7 @@ class Raft:
     last_contact: float | None
 
 
-@dataclass(frozen=True)
+@frozen
 class Agent:
     """``raft`` is None for a client."""
 
@@ -83,7 +83,7 @@ class Agent:
     raft: Raft | None
 
 
-@dataclass(frozen=True)
+@frozen
 class Lease:
     """A session. ``engine`` is the engine that it registers, as ``address:port``, "" if it holds no key.
     ``node`` is the agent that created it."""
@@ -94,7 +94,7 @@ class Lease:
     ttl: str
 
 
-@dataclass(frozen=True)
+@frozen
 class Node:
     """A node of the catalog."""
 

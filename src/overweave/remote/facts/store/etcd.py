@@ -4,11 +4,11 @@ host."""
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import TypeVar
 from urllib.parse import urlsplit
 
 from overweave.core.errors import StoreError
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.core.protocols import Json
 from overweave.core.store_protocols import EtcdStore
@@ -22,7 +22,7 @@ STATES = {"StateLeader": "Leader", "StateFollower": "Follower"}
 T = TypeVar("T")
 
 
-@dataclass(frozen=True)
+@frozen
 class Member:
     """A server in raft's configuration. Other servers reach it at ``address``, which has a port, and engines
     at ``client``, which is "" until the server has started."""
@@ -33,7 +33,7 @@ class Member:
     client: str
 
 
-@dataclass(frozen=True)
+@frozen
 class ServerState:
     """The state that a server reports. ``leader`` is the id of the server that it follows, "" for none.
     ``healthy``: it has a leader and no alarm, and the quorum answers."""

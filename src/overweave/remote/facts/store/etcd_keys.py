@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from typing import Any
 
 from overweave.core.errors import UsageError
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 
 LONGEST = 64 << 20
@@ -20,7 +21,7 @@ LONGEST = 64 << 20
 LARGEST = 1 << 63
 
 
-@dataclass(frozen=True)
+@frozen
 class Kept:
     """A key. ``created`` and ``modified`` are indices of the store. The key expires in ``ttl`` seconds, or
     never if that is None."""
@@ -31,7 +32,7 @@ class Kept:
     ttl: int | None
 
 
-@dataclass(frozen=True)
+@frozen
 class Keys:
     """``kept`` has them by key, sorted, and without slashes around the keys."""
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass
 
 from overweave.core.errors import ConnectionProblem, StoreError
+from overweave.core.frozen import frozen
 from overweave.core.model import Store
 from overweave.core.protocols import Reader
 from overweave.core.store_protocols import ClusterStore
@@ -15,7 +15,7 @@ from . import consul as store_facts
 from .records import ROOT
 
 
-@dataclass(frozen=True)
+@frozen
 class External:
     """``unreached`` says why there is no connection to it. ``leader`` is "" while it has none. ``version`` is
     "" if the store does not say it. ``refuses`` is the store's error to a question that engines also ask.

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from ipaddress import IPv4Network
 from typing import Any
 
+from overweave.core.frozen import frozen
 from overweave.core.model import MTU_OPTION, VXLAN_OVERHEAD
 from overweave.remote.facts.parsing import text
 
@@ -31,7 +31,7 @@ VNI_COUNT = (1 << 24) - FIRST_VNI
 DEFAULT_MTU = 1500
 
 
-@dataclass(frozen=True)
+@frozen
 class Overlay:
     """An overlay, combined from what all hosts know. ``options`` are those of the driver."""
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from ipaddress import IPv4Interface, IPv4Network
 from typing import Any
 
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.remote.facts.parsing import objects, text, whole
 
@@ -29,7 +29,7 @@ LONGEST = 1 << 20
 """The most bytes of a value that is parsed. Consul accepts 512 KiB."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Endpoint:
     """``locator`` is the address that its engine advertises, "" if the engine wrote none."""
 
@@ -41,7 +41,7 @@ class Endpoint:
     locator: str
 
 
-@dataclass(frozen=True)
+@frozen
 class Subnet:
     """One subnet of an overlay. ``gateway`` is an address without a prefix length."""
 
@@ -50,14 +50,14 @@ class Subnet:
     vni: int
 
 
-@dataclass(frozen=True)
+@frozen
 class Network:
     id: str
     name: str
     subnets: tuple[Subnet, ...]
 
 
-@dataclass(frozen=True)
+@frozen
 class Pool:
     """The addresses of a subnet that all engines together have assigned. ``key`` is the one in the store."""
 
@@ -74,7 +74,7 @@ class Pool:
         return self.mask.taken(number_of(address, self.subnet))
 
 
-@dataclass(frozen=True)
+@frozen
 class Records:
     """``sizes`` has the length of each value in bytes, by key. ``unreadable`` are the keys whose value makes
     no sense. ``recorded`` are the ids of all endpoints that have a key, even with such a value."""

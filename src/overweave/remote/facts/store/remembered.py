@@ -10,11 +10,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 
 from overweave.core.command import query_script
 from overweave.core.errors import EngineError, OverweaveError
+from overweave.core.frozen import frozen
 from overweave.core.model import PROBE_LABEL, SPEC_LABEL, VXLAN_PORT
 from overweave.core.printable import one_line
 from overweave.core.protocols import Json, Reader
@@ -37,7 +38,7 @@ OUTSIDE = "grep -ao 'gateway_[0-9a-f]\\{12\\}' \"$1/network/files/local-kv.db\" 
 engine's own file, because the engine may not answer about networks while its store is down."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Joined:
     """The connection of a running container to an overlay.
 
@@ -66,7 +67,7 @@ class Joined:
         return f"{self.container} on {self.host}"
 
 
-@dataclass(frozen=True)
+@frozen
 class Segment:
     """A subnet of an overlay on a host. ``gateway`` is an address without a prefix length. ``mtu`` is that of
     the vxlan device in bytes."""
@@ -77,7 +78,7 @@ class Segment:
     mtu: int
 
 
-@dataclass(frozen=True)
+@frozen
 class Remembered:
     """``segments`` has those of each overlay by the network's id."""
 

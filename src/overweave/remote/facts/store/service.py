@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from overweave.core.command import Result, query_script
+from overweave.core.frozen import frozen
 from overweave.core.protocols import Reader
 from overweave.remote.facts.boot_unit import LIMIT
 from overweave.remote.facts.parsing import properties
@@ -35,7 +35,7 @@ SAID = re.compile(r"Consul v(\d{1,6}(?:\.\d{1,6}){1,2})")
 PROGRAM = re.compile(r"/[A-Za-z0-9_./+-]{1,200}")
 
 
-@dataclass(frozen=True)
+@frozen
 class StoreService:
     """The store's service on a host.
 

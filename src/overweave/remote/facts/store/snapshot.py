@@ -13,10 +13,10 @@ import re
 import tarfile
 import zlib
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any, BinaryIO
 
 from overweave.core.errors import UsageError
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 
 META, STATE, SUMS = "meta.json", "state.bin", "SHA256SUMS"
@@ -42,7 +42,7 @@ UNREADABLE = (
 """The errors that a file may cause that is no snapshot."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Snapshot:
     """``index`` and ``term`` are those of raft when the snapshot was ``made``. That time is in milliseconds
     since 1970, None if the snapshot does not have it."""

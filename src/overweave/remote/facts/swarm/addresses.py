@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping
-from dataclasses import dataclass
 
 from overweave.core.errors import EngineError
+from overweave.core.frozen import frozen
 from overweave.core.protocols import EngineReader
 from overweave.remote.facts.parsing import objects, reading_answer, text
 
 from .contents import OVER, addresses_of
 
 
-@dataclass(frozen=True)
+@frozen
 class Assigned:
     """``addresses`` are those of services, their tasks, and plain containers. Each of the ``nodes`` on which
     these run has one more for its load balancer, which no manager shows."""

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from ipaddress import IPv4Address
 
 from overweave.core.command import query, query_script
+from overweave.core.frozen import frozen
 from overweave.remote.facts.namespaces import FOLDER
 from overweave.remote.facts.question import Question
 
@@ -18,7 +18,7 @@ GET_IPVS = (
 )
 
 
-@dataclass(frozen=True)
+@frozen
 class Balancer:
     """A rule gives packets for the address a ``mark``, 0 without a rule. IPVS sends those to ``targets`` in
     turn. ``forwards``: the namespace passes packets on."""

@@ -6,10 +6,10 @@ They can be read even while the engine is down or a locked manager, when nothing
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from overweave.core.command import Result
+from overweave.core.frozen import frozen
 from overweave.remote import certificates
 from overweave.remote.facts.docker_unit import query_engine_process
 from overweave.remote.facts.parsing import ip
@@ -38,7 +38,7 @@ half of it and this (swarmkit, ca/renewer.go)."""
 MANAGER = "swarm-manager"
 
 
-@dataclass(frozen=True)
+@frozen
 class NodeCertificate:
     """``now`` is the time of the host's own clock, which its engine uses. ``node`` is the node's id.
     ``manager``: the node was a manager when it got this certificate. ``data_path`` is the address at which it

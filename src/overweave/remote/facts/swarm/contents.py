@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 
 from overweave.core.errors import EngineError
+from overweave.core.frozen import frozen
 from overweave.core.model import PROBE_LABEL
 from overweave.core.protocols import EngineReader, Json
 from overweave.remote.facts.parsing import ipv4, objects, reading_answer, text
@@ -14,7 +14,7 @@ OVER = frozenset({"complete", "failed", "rejected", "shutdown", "remove", "orpha
 """The states of a task that no longer uses a network (swarmkit)."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Service:
     """``networks`` are ids, or names if the user gave one and the engine stored it as it was."""
 
@@ -22,7 +22,7 @@ class Service:
     networks: frozenset[str] = frozenset()
 
 
-@dataclass(frozen=True)
+@frozen
 class Joined:
     """A plain container on a network, as the managers list it. They also keep those of a node that is down,
     and the network can't be removed before that node is. All fields but the last are ids."""
@@ -33,7 +33,7 @@ class Joined:
     address: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class Contents:
     """What users have in a swarm. ``volumes`` are those of the swarm itself (CSI)."""
 

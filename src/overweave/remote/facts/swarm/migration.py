@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any
 
 from overweave.core.command import query_file
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.core.model import PROBE_LABEL, SPEC_LABEL
 from overweave.core.printable import one_line
 from overweave.core.protocols import Json, Reader
@@ -26,7 +27,7 @@ QUERY = query_file('cat "$1"', MOVE)
 OURS = frozenset({PROBE_LABEL, SPEC_LABEL})
 
 
-@dataclass(frozen=True)
+@frozen
 class Pool:
     """One subnet of a network in CIDR form. ``gateway`` and ``range`` are "" if nobody chose them.
     ``reserved`` are addresses that no container may get."""
@@ -37,7 +38,7 @@ class Pool:
     reserved: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True)
+@frozen
 class Overlay:
     """A network of the store, with all settings that its successor must have."""
 
@@ -52,7 +53,7 @@ class Overlay:
     ipam: str = "default"
 
 
-@dataclass(frozen=True)
+@frozen
 class Seat:
     """How a container is connected to a network. ``network`` is its id, "" while that is unknown.
     ``settings`` are those of ``EndpointConfig``."""
@@ -66,7 +67,7 @@ class Seat:
         return str((self.settings.get("IPAMConfig") or {}).get("IPv4Address") or "")
 
 
-@dataclass(frozen=True)
+@frozen
 class Wired:
     """A container of a user. ``mode`` is its network mode. ``seats`` are its connections to overlays, by the
     name of the network."""
@@ -78,7 +79,7 @@ class Wired:
     seats: Mapping[str, Seat] = field(default_factory=dict)
 
 
-@dataclass(frozen=True)
+@frozen
 class MoveNote:
     """The state of a host before its move.
 
@@ -103,7 +104,7 @@ class MoveNote:
         return json.dumps(note, indent=1, sort_keys=True)
 
 
-@dataclass(frozen=True)
+@frozen
 class Moving:
     """The present state of one host. ``networks`` are those of the store, if its engine has one."""
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import ip_network
 
 from overweave.core.command import query_script
+from overweave.core.frozen import frozen
 from overweave.core.ip import without_port
 from overweave.core.printable import one_line
 from overweave.core.protocols import EngineReader, Json, Reader
@@ -19,7 +20,7 @@ READY, ACTIVE = "ready", "active"
 REACHABLE = "reachable"
 
 
-@dataclass(frozen=True)
+@frozen
 class Member:
     """An engine's place in a swarm.
 
@@ -56,7 +57,7 @@ class Member:
         return {address: int(port) for address, port in parts if port.isdecimal() and len(port) < 6}
 
 
-@dataclass(frozen=True)
+@frozen
 class Node:
     """A node as a manager lists it.
 
@@ -85,7 +86,7 @@ class Node:
         return self.state == READY and self.manager in ("", REACHABLE)
 
 
-@dataclass(frozen=True)
+@frozen
 class Cluster:
     """The swarm itself.
 
@@ -107,7 +108,7 @@ class Cluster:
     pools: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True)
+@frozen
 class SwarmFacts:
     """All nodes by id, as one manager sees them. ``leader`` is a node's name, "" while there is none.
     ``contents`` is None if no manager listed them."""

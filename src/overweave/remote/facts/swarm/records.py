@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import IPv4Network
 
 from overweave.core.errors import EngineError
+from overweave.core.frozen import frozen
 from overweave.core.model import VNIS_OPTION
 from overweave.core.protocols import EngineReader, Json
 from overweave.remote.facts.absent import Absent
@@ -20,7 +21,7 @@ from overweave.remote.facts.store.records import Endpoint, Network, Records, Sub
 INGRESS = "ingress"
 
 
-@dataclass(frozen=True)
+@frozen
 class Own:
     """What an engine has on the overlays that its containers use. ``endpoints`` belong to the engine itself,
     and answer for services. ``peers`` are those that it sees in the gossip of each network, by the network's

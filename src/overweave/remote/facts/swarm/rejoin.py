@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, field
 from typing import Any
 
 from overweave.core.command import query_file
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.core.protocols import Reader
 from overweave.remote.facts.before import REJOIN
@@ -22,7 +23,7 @@ Seats = Mapping[str, Mapping[str, Mapping[str, Any]]]
 """The settings of ``EndpointConfig``, by container and network."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Rejoin:
     """``node`` is the id that the host had, "" if nobody knows one. ``stand_in`` is the id of a worker that
     manages the swarm meanwhile, "" if others do."""

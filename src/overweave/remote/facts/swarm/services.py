@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from overweave.core.frozen import frozen
 from overweave.core.model import PROBE_LABEL
 from overweave.core.printable import one_line
 from overweave.core.protocols import EngineReader, Json
@@ -13,7 +14,7 @@ from overweave.remote.facts.parsing import ipv4, objects, reading_answer, text, 
 SENSELESS = ("the swarm's services make no sense", "`docker service ls`")
 
 
-@dataclass(frozen=True)
+@frozen
 class Port:
     """``mesh``: all nodes publish it, else those with a task. ``published`` is 0 if each node chooses it."""
 
@@ -23,7 +24,7 @@ class Port:
     mesh: bool
 
 
-@dataclass(frozen=True)
+@frozen
 class Task:
     """``name`` is as in `docker service ps`. ``addresses`` are by the id of the network. ``ports`` are those
     that its node publishes for it alone. ``waits`` says why it does not run, "" if it does."""
@@ -36,7 +37,7 @@ class Task:
     waits: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class Service:
     """``networks`` has the names of its tasks' overlays by id, without the routing mesh's. ``virtual`` has
     its addresses by the same ids, and none with dnsrr. ``replicas`` is 0 for a global service or a job."""
