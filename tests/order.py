@@ -1,51 +1,57 @@
 """The order of the tests, and which of them share a worker.
 
-To deploy on a worker's hosts, and to clean them, takes longer than most tests. So files that need them alike
-follow each other on one worker. No test depends on that: its fixture makes the hosts as it needs them.
+To boot a worker's hosts, deploy on them and clean them takes longer than most tests. So files that need them
+alike follow each other on one worker. No test depends on that: its fixture makes the hosts as it needs them.
 """
 
 import pytest
+from tests.lab.marks import CURRENT_ID
 from xdist.scheduler import LoadFileScheduling
 
 CHAINS = (
-    "store_servers",
-    "audit hostile lock store silent_hosts reports bench trace tunnel_move runbooks secrets store_service",
-    "preflight_hosts refusals doctor",
-    "take_back interrupt migrate",
-    "batches preflight_pairs diagnosis",
-    "deploy data_lost boot",
-    "commands access proof faults drop_in",
-    "hosts",
-    "apply_networks names nodes swarm scenarios tunnel ssh",
-    "world",
-    "etcd",
-    "engines",
+    (CURRENT_ID, "scenarios preflight_hosts preflight_pairs take_back access nodes swarm"),
+    (
+        CURRENT_ID,
+        "interrupt audit hostile lock silent_hosts bench proof root_cause diagnosis trace tune tunnel_move "
+        "tunnel",
+    ),
+    ("", "deploy store secrets reports proof diagnosis trace faults runbooks doctor data_lost boot migrate"),
+    (
+        "",
+        "preflight_hosts refusals preflight_pairs apply_networks commands access swarm batches take_back "
+        "interrupt audit hostile lock ssh store_service",
+    ),
+    ("", "conformance"),
+    ("", "store_servers"),
+    ("", "swarm_boot destroy_dead"),
+    ("", "etcd"),
+    ("", "engines"),
+    ("", "tunnel world services"),
 )
-"""Files of tests/lab, a chain for one worker in each line. The longest come first, so that none is left
-alone at the end."""
-CLEAN_FIRST = {f"tests/lab/test_{name}.py" for name in ("audit", "hostile", "lock", "store")}
-"""Files with few tests on clean hosts, which run at the start of their chain."""
-PLACES = {
-    f"tests/lab/test_{name}.py": (number, place)
-    for number, chain in enumerate(CHAINS)
-    for place, name in enumerate(chain.split())
-}
+"""Files of tests/lab, a chain for one worker in each entry: first for their tests on the shared hosts with
+the current engine, then for all others. The longest come first, so that none is left alone at the end."""
 
 
+def place(nodeid):
+    """The first chain that has a test, and the place of its file there."""
+    name = nodeid.partition("::")[0].removeprefix("tests/lab/test_").removesuffix(".py")
+    wanted = CURRENT_ID if CURRENT_ID in nodeid else ""
+    for number, (engine, files) in enumerate(CHAINS):
+        if engine == wanted and name in files.split():
+            return number, files.split().index(name)
+    return len(CHAINS), 0
+
+
+@pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items):
-    def weight(item):
-        file = item.nodeid.partition("::")[0]
-        chain, place = PLACES.get(file, (len(CHAINS), 0))
-        early = file in CLEAN_FIRST and "clean" in item.fixturenames
-        return item.get_closest_marker("lab") is None, chain, not early, place
-
-    items.sort(key=weight)
+    """After pytest's own, which groups tests by the parameters of their fixtures."""
+    items.sort(key=lambda item: (item.get_closest_marker("lab") is None, place(item.nodeid)))
 
 
 class ByChain(LoadFileScheduling):
     def _split_scope(self, nodeid):
-        file = super()._split_scope(nodeid)
-        return CHAINS[PLACES[file][0]] if file in PLACES else file
+        chain, _ = place(nodeid)
+        return f"chain {chain}" if chain < len(CHAINS) else super()._split_scope(nodeid)
 
 
 @pytest.hookimpl(optionalhook=True)

@@ -198,6 +198,11 @@ class Bed:
     def hosts(self) -> tuple[LabHost, ...]:
         return self.lab.hosts
 
+    @property
+    def image(self) -> str:
+        """That of the probes, busybox: each Debian has another version."""
+        return self.wanted()["images"]["probe"]
+
     def wanted(self) -> dict[str, Any]:
         """The inventory, to change it and to write it with `write`."""
         found = yaml.safe_load(self.inventory.read_text())
@@ -420,8 +425,8 @@ class Bed:
                     engine.remove_image(image)
 
     def _images(self) -> tuple[str, ...]:
-        wanted = self.wanted()
-        return wanted["store"]["image"], wanted["images"]["probe"]
+        store = self.wanted().get("store", {}).get("image")
+        return (store, self.image) if store else (self.image,)
 
     def _load(self, names: Iterable[str]) -> None:
         """Give hosts what they lack of the images."""

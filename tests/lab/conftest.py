@@ -7,12 +7,14 @@ from tests.lab.bed import LAB, NET, bed_of, fresh
 
 
 @pytest.fixture(scope="session")
-def bed(tmp_path_factory):
-    """Three clean hosts."""
-    lab = fresh(LAB, hosts=3, subnet=f"{NET}.0/24")
+def bed(request, tmp_path_factory):
+    """Three clean hosts, with the engine that a mark of `tests.lab.marks` has chosen."""
+    engine = getattr(request, "param", None)
+    lab = fresh(LAB, hosts=3, subnet=f"{NET}.0/24", engines=[engine] if engine else ())
     with bed_of(lab, tmp_path_factory.mktemp("bed")) as made:
-        # What happens on a host is the same with one server, and three take longer.
-        made.write_inventory(servers=1)
+        if not engine:
+            # What happens on a host is the same with one server, and three take longer.
+            made.write_inventory(servers=1)
         made.loaded = True
         made.make_clean()
         yield made

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from tests.lab.bed import Bed
 
+from overweave.lab.image import ensure
 from overweave.lab.waiting import wait_for
 
 SERVER = "counter"
@@ -123,10 +124,10 @@ def counting(
     All come back after a reboot, and the server never forgets what it has acknowledged.
     """
     names = {f"count-{host}-{way}": host for host in clients for way in ways}
-    image, archive = next(
-        (name, path) for name, path in bed.wanted()["images"]["archives"].items() if name.startswith("redis:")
-    )
-    content = Path(archive).read_bytes()
+    # Only the lab's Debian 11 comes with Redis, and every engine runs it.
+    archives = ensure("20.10-consul", print).archives
+    (image,) = (name for name in archives if name.startswith("redis:"))
+    content = archives[image].read_bytes()
     run = "docker run -d --restart always --network overweave"
     durable = "redis-server --dir /data --protected-mode no --save '' --appendonly yes --appendfsync always"
     hosts = dict.fromkeys((server, *names.values()))

@@ -43,6 +43,8 @@ OF_PAGES = (0, 1, 11, 12, 13, 14, 64, 128, 255)
 """What addresses on the hosts' own network end with in the pages, and mean here, too."""
 WRITE = os.environ.get("OVERWEAVE_PAGES") == "write"
 ASKS = re.compile(r"docker exec|curl|overweave (?!deploy|destroy)")
+BUSYBOX = re.compile(r"busybox:[\d.]+")
+"""Hosts have the version of their Debian."""
 SECONDS = 3 if WRITE else 15
 ANY_LINES = "…"
 VALUE = re.compile(
@@ -161,7 +163,7 @@ def walk(bed: Bed, name: str) -> None:
     values = Values({f"{PAGES_NET}.{last}": f"{net}.{last}" for last in OF_PAGES})
     longer = 0
     for step in steps(path.read_text()):
-        command = values.here(step.command)
+        command = BUSYBOX.sub(bed.image, values.here(step.command))
         seen: list[str] = []
 
         def agrees(step: Step = step, command: str = command) -> bool:

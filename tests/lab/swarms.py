@@ -21,17 +21,13 @@ def hosts_with(engine: str, folder: Path, hosts: int = 3, subnet: str = f"{LAN}.
     """New hosts that have the image of the probes, and an inventory that wants a swarm."""
     with bed_of(fresh(f"s{SLOT}", hosts=hosts, subnet=subnet, engines=[engine]), folder) as bed:
         bed.write(bed.inventory.name, bed.wanted() | {"backend": "swarm", "store": {}})
-        archive = Path(bed.wanted()["images"]["archives"][image(bed)]).read_bytes()
+        archive = Path(bed.wanted()["images"]["archives"][bed.image]).read_bytes()
         for host in bed.hosts:
             assert host.run(("docker", "load"), stdin=archive).ok
         try:
             yield bed
         finally:
             bed.mend()
-
-
-def image(bed: Bed) -> str:
-    return bed.wanted()["images"]["probe"]
 
 
 def begin(bed: Bed, options: str = "", at: str = f"{LAN}.11") -> None:
@@ -62,7 +58,7 @@ def await_node(bed: Bed, name: str, state: str) -> None:
 
 
 def run(bed: Bed, host: str, name: str, options: str = "--network overweave") -> None:
-    bed.do(host, f"docker run -d --stop-signal KILL --name {name} {options} {image(bed)} sleep 99999")
+    bed.do(host, f"docker run -d --stop-signal KILL --name {name} {options} {bed.image} sleep 99999")
 
 
 def commands(ran: Ran) -> list[str]:

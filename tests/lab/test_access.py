@@ -9,6 +9,7 @@ import threading
 
 import pytest
 from tests.lab.bed import GREEN, NET, NOTHING_TO_DO, SECONDS, as_made
+from tests.lab.marks import on_current
 
 from overweave.lab.recipe import SUDO_PASSWORD
 
@@ -129,6 +130,7 @@ def test_aliases_of_an_ssh_config_and_a_host_behind_another(clean, gate, ssh_con
     assert as_made(clean.state()) == as_made(clean.pristine)
 
 
+@on_current
 def test_a_user_with_sudo_deploys_and_takes_away(clean):
     inventory = clean.wanted()
     inventory["ssh"]["user"] = "ops"

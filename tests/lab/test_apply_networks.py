@@ -101,6 +101,7 @@ def test_two_hosts_share_a_network_by_macvlan(apart):
     assert differences(before, apart.state()) == []
 
 
+@pytest.mark.long
 def test_a_wire_that_drops_frames_of_other_macs_is_told(apart):
     """As hypervisors do it: the bridge passes host2 what is for its own MAC, and nothing else."""
     network = {"lan": listed()["lan"] | {"containers": []}}

@@ -9,6 +9,7 @@ import stat
 
 import pytest
 from tests.lab.bed import NET, load
+from tests.lab.marks import on_current
 
 from overweave.lab.recipe import SUDO_PASSWORD
 
@@ -77,6 +78,7 @@ def test_a_host_whose_log_can_not_be_written_or_is_full_is_deployed_with_one_war
     assert len(warnings) == 1
 
 
+@on_current
 def test_a_line_that_somebody_broke_is_named(deployed):
     deployed.do("host2", f"mkdir -p {LOG.rpartition('/')[0]}; printf '{{\"x\\033[31m\\n' >> {LOG}")
     deployed.undo.append(lambda: deployed.do("host2", f"sed -i '$d' {LOG}"))
@@ -84,6 +86,7 @@ def test_a_line_that_somebody_broke_is_named(deployed):
     assert "host2: 1 line can't be read: {\"x [31m" in ran.out
 
 
+@on_current
 def test_the_story_of_a_failure_is_named_and_holds_what_was_said(deployed):
     deployed.do("host2", "ln -s /bin/false /usr/local/bin/ip")
     deployed.undo.append(lambda: deployed.do("host2", "rm /usr/local/bin/ip"))
@@ -100,6 +103,7 @@ def test_the_story_of_a_failure_is_named_and_holds_what_was_said(deployed):
     assert "ended by CommandFailed: host2: " in text
 
 
+@on_current
 def test_a_red_proof_names_its_story_and_a_wrong_word_does_not(deployed):
     deployed.drop("host2", "udp", 4789, "host3")
     ran = deployed.fab("validate-overlay")
@@ -110,6 +114,7 @@ def test_a_red_proof_names_its_story_and_a_wrong_word_does_not(deployed):
     assert deployed.fab("status", "--inventory", "nowhere.yml").story is None
 
 
+@on_current
 def test_no_secret_is_in_a_story(deployed):
     config = deployed.folder / "sudo.yaml"
     config.write_text(f"sudo:\n  password: {SUDO_PASSWORD}\n")
@@ -121,6 +126,7 @@ def test_no_secret_is_in_a_story(deployed):
     assert SUDO_PASSWORD not in text
 
 
+@on_current
 def test_a_home_that_can_not_be_written_is_one_warning(deployed, tmp_path):
     (tmp_path / "file").write_text("")
     ran = deployed.fab("status", environment={"XDG_STATE_HOME": str(tmp_path / "file")}).ok()

@@ -6,6 +6,7 @@ import json
 
 import pytest
 from tests.lab.bed import changes
+from tests.lab.marks import on_both, on_current
 
 from overweave.lab.waiting import wait_for
 
@@ -14,6 +15,7 @@ pytestmark = pytest.mark.lab
 MEASURES = {"one", "many", "requests", "datagrams"}
 
 
+@on_both
 def test_every_pair_is_measured_in_both_planes_and_nothing_is_left(deployed):
     before = deployed.state()
     file = deployed.folder / "bench.json"
@@ -43,6 +45,7 @@ def test_every_pair_is_measured_in_both_planes_and_nothing_is_left(deployed):
         wait_for(lambda host=host: not host.run(("pgrep", "-x", "perl")).ok, 10, "the end of its programs")
 
 
+@pytest.mark.long
 def test_a_closed_underlay_and_a_broken_overlay_are_told(deployed):
     rule = "INPUT -i eth0 -p tcp --dport 32768:60999 -m conntrack --ctstate NEW -j REJECT"
     deployed.do("host2", f"iptables -I {rule}")
@@ -58,6 +61,7 @@ def test_a_closed_underlay_and_a_broken_overlay_are_told(deployed):
     assert "): ETIMEDOUT\n" in broken.out
 
 
+@on_current
 def test_what_can_not_be_measured_is_refused(deployed):
     none = deployed.fab("bench-overlay", "--network", "nowhere", "-H", "host1,host2")
     assert none.status == 4

@@ -102,6 +102,7 @@ def given_up(bed, name):
     bed.do("host2", f"systemctl start {UNIT}")
 
 
+@pytest.mark.long
 def test_a_container_that_docker_has_given_up_is_started_and_one_that_somebody_stopped_is_not(populated):
     """One that dies while the store is away: its start fails once, as at a boot, and Docker lets it be."""
     drill.whole_within(populated, time.monotonic())
@@ -117,6 +118,7 @@ def test_a_container_that_docker_has_given_up_is_started_and_one_that_somebody_s
     assert "halted" not in said
 
 
+@pytest.mark.long
 def test_a_name_that_an_earlier_start_has_left_in_the_store_is_freed(populated):
     drill.whole_within(populated, time.monotonic())
     name = "app-host2-always"
@@ -142,6 +144,7 @@ WantedBy=basic.target
 """
 
 
+@pytest.mark.long
 def test_an_engine_waits_for_the_interface_that_it_advertises(populated):
     """Without the unit, an engine fails three times, and systemd gives it up."""
     host = populated.lab.host("host3")

@@ -361,6 +361,7 @@ def test_the_lab_breaks_hosts_and_mends_them(bed):
         bed.mend()
 
 
+@pytest.mark.long
 def test_images_of_plain_archives_go_up_only_where_they_are_missing(bare, tmp_path):
     """A root file system as a tar has no metadata: the inventory gives what runs in it."""
     archives = bare.wanted()["images"]["archives"]

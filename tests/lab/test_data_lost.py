@@ -158,6 +158,7 @@ def test_a_store_that_is_gone_is_rebuilt_under_containers_that_notice_nothing(ap
     assert "second" not in overlays(apps)
 
 
+@pytest.mark.long
 def test_a_store_that_is_older_than_what_runs_gets_what_it_lacks(apps):
     store = "http://127.0.0.1:8500/v1/snapshot"
     apps.do("host1", f"{CURL} {store} -o /tmp/older")

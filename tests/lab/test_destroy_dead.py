@@ -7,8 +7,9 @@ import shlex
 import pytest
 from tests.lab import drill, swarms
 from tests.lab.bed import SLOT, bed_of, fresh
+from tests.lab.marks import long
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = pytest.mark.lab
 LEFT = """
 docker info -f {{.Swarm.LocalNodeState}}; docker ps -aq; docker images -q; docker volume ls -q
 docker network ls -q -f type=custom; find /etc /var/lib -maxdepth 4 -name '*overweave*'
@@ -19,15 +20,17 @@ pgrep -af 'dockerd.*[-]-cluster' || :
 @pytest.mark.parametrize(
     ("engine", "carriers", "dead"),
     [
-        ("28", 1, "host2"),
-        ("28", 1, "host1"),
         ("28", 3, "host1"),
-        ("28", 3, "host1,host2"),
-        ("20.10-consul", 3, "host1"),
-        ("20.10-consul", 1, "host1"),
-        ("20.10-consul", 3, "host1,host2"),
-        ("20.10-etcd", 3, "host1"),
-        ("20.10-etcd", 3, "host1,host2"),
+        *long(
+            ("28", 1, "host2"),
+            ("28", 1, "host1"),
+            ("28", 3, "host1,host2"),
+            ("20.10-consul", 3, "host1"),
+            ("20.10-consul", 1, "host1"),
+            ("20.10-consul", 3, "host1,host2"),
+            ("20.10-etcd", 3, "host1"),
+            ("20.10-etcd", 3, "host1,host2"),
+        ),
     ],
 )
 def test_the_command_that_is_named_leaves_nothing(engine, carriers, dead, tmp_path):

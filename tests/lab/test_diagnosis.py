@@ -164,14 +164,14 @@ def no_rows_left(bed):
     bed.make_clean()
 
 
-LONG = {"device-down", "icmp-filtered", "loss", "other-address", "stream"}
-"""Rules whose signs others share."""
+IN_CI = {"vxlan-port", "row-wrong", "mtu", "names"}
+"""A rule for each layer."""
 
 
 @pytest.mark.parametrize(
     "fault",
     [
-        pytest.param(f, id=f"{f.rule} {f.where}", marks=[pytest.mark.long] if f.rule in LONG else [])
+        pytest.param(f, id=f"{f.rule} {f.where}", marks=[] if f.rule in IN_CI else [pytest.mark.long])
         for f in FAULTS
     ],
 )
@@ -205,6 +205,7 @@ def test_a_fault_is_named_and_nothing_else_is_blamed(deployed, fault):
     assert GREEN in ran.out
 
 
+@pytest.mark.long
 def test_what_is_often_suspected_makes_nothing_red(deployed):
     """FORWARD closed, a route over the subnet: docs/diagnosis.md says so. Without the store, engines show no
     network that could be proven."""

@@ -211,6 +211,7 @@ def only_rules(checks):
     return {check for found in checks.values() for check in found} == {"firewall.input"}
 
 
+@pytest.mark.long
 def test_islands_are_healed_without_a_restart_and_the_dead_pairs_live(healthy):
     """TCP stays closed until they are healed: every 30 s, an engine itself calls one that it holds for dead
     (serf, ReconnectInterval), and where that comes first there is nothing to heal."""
@@ -351,6 +352,7 @@ def test_a_vxlan_device_of_a_killed_engine_is_removed_and_containers_can_join_ag
     assert alive(healthy, ("host1", "host2")) == directed("host1", "host2")
 
 
+@pytest.mark.long
 def test_a_healthy_fleet_with_containers_that_come_and_go_is_never_blamed(healthy):
     """Doctor looks while containers start and stop on every host."""
     over = threading.Event()

@@ -42,6 +42,7 @@ def test_an_override_of_the_user_counts_before_and_after(clean):
     assert as_made(clean.state()) == as_made(before)
 
 
+@pytest.mark.long
 def test_a_fleet_with_drop_ins_of_an_earlier_version_goes_on(deployed):
     deployed.undo.append(deployed.make_clean)
     pids = deployed.pids()

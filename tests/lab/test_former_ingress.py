@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.lab.swarms import hosts_with, image
+from tests.lab.swarms import hosts_with
 
 from overweave.lab.waiting import wait_for
 
@@ -23,7 +23,7 @@ def publish(bed):
     """A service on host1, the manager, whose task ignores SIGTERM. Returns once it runs."""
     options = "--constraint node.hostname==host1 -p 8080:80 --stop-grace-period 10m"
     bed.do(
-        "host1", f"docker service create -d --no-resolve-image --name web {options} {image(bed)} sleep 9999"
+        "host1", f"docker service create -d --no-resolve-image --name web {options} {bed.image} sleep 9999"
     )
     wait_for(lambda: bed.do("host1", "docker ps -qf name=web"), 60, "the task")
 

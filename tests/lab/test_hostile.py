@@ -7,6 +7,7 @@ import shlex
 
 import pytest
 from tests.lab.bed import as_made
+from tests.lab.marks import on_current
 
 from overweave.remote.ssh.docker_socket import SOCKET
 
@@ -49,6 +50,7 @@ def stub_files(bed, name, path, text):
     )
 
 
+@on_current
 def test_a_host_name_with_escapes_is_shown_without_them(deployed, bin):
     bin("uname", "printf 'a\\033[31mb\\033]0;x\\007\\n'")
     for words in (["status"], ["plan-overlay"], ["preflight"]):
@@ -57,6 +59,7 @@ def test_a_host_name_with_escapes_is_shown_without_them(deployed, bin):
         assert "Traceback" not in ran.err
 
 
+@on_current
 def test_labels_options_and_aliases_with_escapes(deployed):
     with_escape = "a\x1b[31mb\n[red]c"
     engine = deployed.at("host2")
@@ -73,6 +76,7 @@ def test_labels_options_and_aliases_with_escapes(deployed):
         assert is_safe(ran), ran
 
 
+@on_current
 @pytest.mark.parametrize(
     "stub",
     [
@@ -93,6 +97,7 @@ def test_an_engine_that_talks_nonsense(deployed, stub):
     assert ran.story is None or ran.story.is_file()
 
 
+@on_current
 def test_a_program_that_never_stops_talking(deployed, bin):
     bin("ip", "exec yes")
     ran = deployed.fab("status")
@@ -101,6 +106,7 @@ def test_a_program_that_never_stops_talking(deployed, bin):
     assert ran.said.startswith("overweave: host2: ")
 
 
+@pytest.mark.long
 def test_noise_of_a_login_shell_is_no_answer_and_its_umask_and_folder_are_none_of_ours(clean):
     noise = "echo 'Welcome, root!'; printf '\\033[31mno newline'; echo err >&2; umask 0; cd /"
     for name in ("host1", "host2"):
@@ -129,6 +135,7 @@ def test_noise_of_a_login_shell_is_no_answer_and_its_umask_and_folder_are_none_o
     assert as_made(clean.state()) == as_made(clean.pristine)
 
 
+@on_current
 @pytest.mark.parametrize("shell", ["/bin/dash", "/bin/bash"])
 def test_posix_shells_of_a_user_with_sudo(deployed, shell):
     deployed.do("host2", f"usermod -s {shell} ops")
@@ -137,6 +144,7 @@ def test_posix_shells_of_a_user_with_sudo(deployed, shell):
     assert ran.status == 0, ran
 
 
+@on_current
 @pytest.mark.parametrize(
     ("shell", "said"),
     [
@@ -160,6 +168,7 @@ def test_a_shell_that_runs_nothing_is_named(deployed, shell, said):
     assert ran.said.endswith("\n  -> `chsh -s /bin/sh ops` on the host, or connect as another user")
 
 
+@on_current
 def test_json_of_a_hostile_host_is_json(deployed, bin):
     bin("uname", "printf 'a\\033[31m\"\\\\\\377\\n'")
     ran = deployed.fab("status", "--json", "-")
@@ -167,6 +176,7 @@ def test_json_of_a_hostile_host_is_json(deployed, bin):
     assert ESCAPE not in ran.out
 
 
+@on_current
 def test_a_hashed_known_hosts_file_is_known(deployed):
     path = deployed.home / ".ssh" / "known_hosts"
     before = path.read_bytes()

@@ -9,7 +9,7 @@ from overweave.lab import Lab, faults
 from overweave.lab.locking import locked
 from overweave.lab.waiting import wait_for
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 NAMES = ("host1", "host2", "host3", "host4")
 FIRST = NAMES[:3]
@@ -146,20 +146,7 @@ def test_a_dead_server_is_removed_without_it_and_another_host_takes_its_place(be
     unknown(begun, f"{NET}.11", *rest)
 
 
-@pytest.fixture
-def removed(begun):
-    """host1 is off, and host4 there in its place; `scripts/test --long` runs none of the tests that do so."""
-    if begun.lab.host("host1").running:
-        begun.fab("add-host", "host4", "--yes").ok()
-        start(begun, "host4")
-        faults.power_off(begun.lab.host("host1"))
-        begun.fab("remove-host", "host1", "--dead", "--yes").ok()
-    return begun
-
-
-@pytest.mark.long
-def test_a_host_that_comes_back_is_told_of_and_leaves_as_it_was(removed):
-    begun = removed
+def test_a_host_that_comes_back_is_told_of_and_leaves_as_it_was(begun):
     rest = NAMES[1:]
     before = begun.living(*rest)
     faults.power_on(begun.lab.host("host1"))

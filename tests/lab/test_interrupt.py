@@ -6,19 +6,24 @@ import signal
 
 import pytest
 from tests.lab.bed import GREEN, NOTHING_TO_DO, changes, differences
+from tests.lab.marks import CURRENT, CURRENT_ID, on_both
 
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 
+NETWORK = "host1     create overlay network overweave"
 MOMENTS = (
-    pytest.param("host1     restart the engine", True, id="engine of the store"),
-    pytest.param("host1     upload image consul", True, id="image", marks=pytest.mark.long),
-    pytest.param("health gate of host1, host2, host3", True, id="gate", marks=pytest.mark.long),
-    pytest.param("host1     create overlay network overweave", True, id="network", marks=pytest.mark.long),
-    pytest.param("proof: 6 directed pairs", False, id="proof", marks=pytest.mark.long),
+    pytest.param(CURRENT, NETWORK, True, id=CURRENT_ID),
+    pytest.param(
+        None, "host1     restart the engine", True, id="engine of the store", marks=pytest.mark.long
+    ),
+    pytest.param(None, "host1     upload image consul", True, id="image", marks=pytest.mark.long),
+    pytest.param(None, "health gate of host1, host2, host3", True, id="gate", marks=pytest.mark.long),
+    pytest.param(None, NETWORK, True, id="network", marks=pytest.mark.long),
+    pytest.param(None, "proof: 6 directed pairs", False, id="proof", marks=pytest.mark.long),
 )
-"""Each with whether a first deployment is still under way then, so that it is taken back."""
+"""Each with its engine, and whether a first deployment is still under way then, so that it is rolled back."""
 WITH_PROBES = ("validate-overlay", "--new-containers")
 TAKEN_BACK = "\n  changes rolled back on host1, host2, host3"
 
@@ -31,7 +36,7 @@ def whole_after_the_next_run(bed):
     assert bed.deploy().out == NOTHING_TO_DO
 
 
-@pytest.mark.parametrize(("line", "unsettled"), MOMENTS)
+@pytest.mark.parametrize(("bed", "line", "unsettled"), MOMENTS, indirect=["bed"], scope="session")
 def test_ctrl_c_is_repaired_by_the_next_run(clean, line, unsettled):
     if "upload" in line:
         clean.make_bare()
@@ -44,6 +49,7 @@ def test_ctrl_c_is_repaired_by_the_next_run(clean, line, unsettled):
     whole_after_the_next_run(clean)
 
 
+@on_both
 def test_ctrl_c_of_a_proof_leaves_no_probe(deployed):
     before = deployed.state()
     ran = deployed.broken_off("proof: 6 directed pairs", signal.SIGINT, *WITH_PROBES)
@@ -52,6 +58,7 @@ def test_ctrl_c_of_a_proof_leaves_no_probe(deployed):
     wait_for(lambda: changes(before, deployed.state()) == [], 20, "the hosts as they were")
 
 
+@pytest.mark.long
 def test_sigterm_tidies_up_as_ctrl_c_does(deployed):
     before = deployed.state()
     ran = deployed.broken_off("proof: 6 directed pairs", signal.SIGTERM, *WITH_PROBES)
@@ -60,6 +67,7 @@ def test_sigterm_tidies_up_as_ctrl_c_does(deployed):
     wait_for(lambda: changes(before, deployed.state()) == [], 20, "the hosts as they were")
 
 
+@on_both
 def test_probes_of_a_run_that_was_killed_go_with_the_next(deployed):
     ran = deployed.broken_off("proof: 6 directed pairs", signal.SIGKILL, *WITH_PROBES)
     assert ran.status == -signal.SIGKILL
@@ -75,6 +83,7 @@ def test_probes_of_a_run_that_was_killed_go_with_the_next(deployed):
     assert deployed.deploy().out == NOTHING_TO_DO
 
 
+@pytest.mark.long
 def test_a_teardown_that_was_broken_off_is_finished_by_the_next(deployed):
     ran = deployed.broken_off("host1     remove volume", signal.SIGINT, "destroy-overlay", "--yes")
     assert (ran.status, ran.said) == (130, "overweave: interrupted")

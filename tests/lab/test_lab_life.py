@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.bed import fresh, in_turn
+from tests.lab.marks import long
 
 from overweave.core.errors import LabUnavailable, UsageError
 from overweave.lab import Lab, cgroups, faults
@@ -156,6 +157,7 @@ def test_a_host_with_a_paused_container_is_taken_down(gone):
     assert footprint("t1") == before
 
 
+@pytest.mark.long
 def test_labs_stand_side_by_side(gone):
     before = footprint("t1", "t2")
     umask = os.umask(0o077)
@@ -185,7 +187,7 @@ def test_labs_stand_side_by_side(gone):
 
 @pytest.mark.parametrize(
     "moment",
-    ["t1/lab.json", "t1/id_ed25519.pub", "t1/hosts/host1/upper/etc/hosts", "t1/hosts/host2/process"],
+    [*long("t1/lab.json", "t1/id_ed25519.pub", "t1/hosts/host1/upper/etc/hosts"), "t1/hosts/host2/process"],
     ids=lambda moment: moment.rpartition("/")[2],
 )
 def test_a_killed_up_is_taken_down(gone, moment):
@@ -198,6 +200,7 @@ def test_a_killed_up_is_taken_down(gone, moment):
     assert footprint("t1") == before
 
 
+@pytest.mark.long
 def test_a_killed_up_is_finished_by_the_next(gone):
     before = footprint("t1")
     up = in_a_process(f"Lab.up('t1', hosts=2, subnet='{SUBNET}')")
@@ -210,6 +213,7 @@ def test_a_killed_up_is_finished_by_the_next(gone):
     assert footprint("t1") == before
 
 
+@pytest.mark.long
 def test_up_boots_a_host_that_has_processes_but_no_init(gone):
     before = footprint("t1")
     lab = Lab.up("t1", hosts=1, subnet=SUBNET)
@@ -224,6 +228,7 @@ def test_up_boots_a_host_that_has_processes_but_no_init(gone):
     assert footprint("t1") == before
 
 
+@pytest.mark.long
 def test_up_boots_what_is_off(gone):
     before = footprint("t1")
     lab = Lab.up("t1", hosts=2, subnet=SUBNET)
@@ -265,6 +270,7 @@ def test_hosts_that_can_not_boot_are_named_and_removed(gone, tmp_path, monkeypat
         must("umount", str(tmp_path / "state"))
 
 
+@pytest.mark.long
 def test_a_lab_whose_image_is_gone_can_only_be_taken_down(gone):
     before = footprint("t1")
     lab = Lab.up("t1", hosts=1, subnet=SUBNET)
@@ -280,6 +286,7 @@ def test_a_lab_whose_image_is_gone_can_only_be_taken_down(gone):
     assert footprint("t1") == before
 
 
+@pytest.mark.long
 def test_a_failed_growth_leaves_the_lab_as_it_was(gone):
     lab = Lab.up("t1", hosts=1, subnet=SUBNET)
     before = footprint("t1")

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 
 import pytest
 from tests.lab.bed import GREEN, NET, NOTHING_TO_DO
+from tests.lab.marks import on_current
 
 pytestmark = pytest.mark.lab
 
@@ -69,6 +70,7 @@ def test_waiting_ends_when_its_time_is_over(deployed):
     assert re.fullmatch(HELD.format("validate-overlay"), ran.said), ran.said
 
 
+@on_current
 def test_two_that_start_together_never_work_both(deployed):
     before = deployed.state()
     for _ in range(3):
@@ -79,10 +81,11 @@ def test_two_that_start_together_never_work_both(deployed):
     assert deployed.state() == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "words"),
     [
-        pytest.param("proof: 6 directed pairs", ("validate-overlay",), id="a proof", marks=pytest.mark.long),
+        pytest.param("proof: 6 directed pairs", ("validate-overlay",), id="a proof"),
         pytest.param("host1     run container consul", ("deploy-overlay", "--yes"), id="a deployment"),
     ],
 )

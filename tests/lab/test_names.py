@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.lab.bed import GREEN, NOTHING_TO_DO, as_made
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 LONG = "production-docker-worker-node-in-eu-central-1a-number-000001"
 NAMES = (LONG, "büro1", "web1.production.eu-central-1.compute.internal")

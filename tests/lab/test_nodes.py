@@ -7,11 +7,12 @@ from functools import partial
 
 import pytest
 from tests.lab.bed import GREEN
+from tests.lab.marks import on_both
 from tests.lab.swarms import remove_ingress
 
 from overweave.lab.waiting import wait_for
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, on_both]
 AT = "10.97.77"
 OFF = '{"live-restore": false}'
 FILE = "/etc/docker/daemon.json"

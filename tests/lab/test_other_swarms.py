@@ -149,7 +149,7 @@ def config_only_networks(bed):
 @form
 def services_without_tasks(bed):
     plain(bed)
-    create = f"docker service create -d --no-resolve-image --network back {{}} {swarms.image(bed)} sleep 9999"
+    create = f"docker service create -d --no-resolve-image --network back {{}} {bed.image} sleep 9999"
     bed.do("host1", "docker network create -d overlay back")
     bed.do("host1", create.format("--name none --replicas 0 -p 8080:80"))
     bed.do("host1", create.format("--name nowhere --constraint node.labels.gpu==yes"))
@@ -228,7 +228,7 @@ NAMED = ("-H", "host1,host2,host3")
 def test_it_is_joined_proven_watched_and_left_as_it_was(name, tmp_path):
     with swarms.hosts_with("28", tmp_path, hosts=4 if name.startswith("a_node") else 3) as bed:
         expected = FORMS[name](bed) or set()
-        bed.do("host1", SHOP.format(swarms.image(bed)))
+        bed.do("host1", SHOP.format(bed.image))
         wait_for(lambda: "1/1" in bed.do("host1", "docker service ls -f name=shop"), 60, "the service")
         before, report = swarms.seen(bed), tmp_path / "report.json"
 
@@ -268,7 +268,7 @@ def test_ports_of_a_node_behind_a_router_are_called_at_the_router(tmp_path):
         bed.deploy().ok()
         ports = "--endpoint-mode dnsrr --publish mode=host,published=8080,target=80"
         create = f"docker service create -q --name web --no-resolve-image --mode global {ports}"
-        bed.do("host1", f"{create} {swarms.image(bed)} httpd -f")
+        bed.do("host1", f"{create} {bed.image} httpd -f")
 
         bed.fab("prove-services", "--json", str(report))
         assert [its["host port"]["detail"] for its in load(report)["checks"].values()] == [

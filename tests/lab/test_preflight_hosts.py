@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 import pytest
 from tests.lab.bed import FILES, NET, load
+from tests.lab.marks import CURRENT, CURRENT_ID
 
 from overweave.lab.waiting import wait_for
 
@@ -214,7 +215,24 @@ def test_exactly_that_is_found_on_each_host(clean, saw_nothing, first):
         assert its["fix"] or its["severity"] == "note"
 
 
-@pytest.mark.parametrize("fault", [fault for fault in FAULTS if fault.alone], ids=str)
+ALONE = {fault.name: fault for fault in FAULTS if fault.alone}
+ON_CURRENT = ("a table of nftables", "a rule of iptables")
+IN_CI = ("ufw", "a clock that is wrong")
+"""On Docker 20.10, where the lab has ufw and firewalld."""
+
+
+@pytest.mark.parametrize(
+    ("bed", "fault"),
+    [
+        *(pytest.param(CURRENT, ALONE[name], id=f"{CURRENT_ID}-{name}") for name in ON_CURRENT),
+        *(
+            pytest.param(None, fault, id=name, marks=[] if name in IN_CI else [pytest.mark.long])
+            for name, fault in ALONE.items()
+        ),
+    ],
+    indirect=["bed"],
+    scope="session",
+)
 def test_exactly_that_is_found_and_the_command_that_is_told_mends_it(clean, saw_nothing, fault):
     clean.do("host2", fault.broke)
     clean.undo.append(lambda: clean.do("host2", fault.mended))
@@ -236,6 +254,7 @@ def test_a_clone_with_the_machine_id_of_another(clean, saw_nothing):
     assert short(findings(clean)) == [("identity.machine-id warning", "host2")]
 
 
+@pytest.mark.long
 def test_a_clone_with_the_engine_of_another(clean, saw_nothing):
     key = clean.do("host1", "cat /etc/docker/key.json")
     clean.do("host2", f"cp -p /etc/docker/key.json /root/; echo '{key}' > /etc/docker/key.json; {RESTART}")
@@ -243,6 +262,7 @@ def test_a_clone_with_the_engine_of_another(clean, saw_nothing):
     assert short(findings(clean)) == [("identity.engine-id warning", "host2")]
 
 
+@pytest.mark.long
 def test_an_engine_that_keeps_dying(clean, saw_nothing):
     folder = "/run/systemd/system/docker.service.d"
     clean.do(
@@ -263,6 +283,7 @@ def test_an_engine_that_keeps_dying(clean, saw_nothing):
     assert found["seen"] == "systemd has restarted docker.service 3 times by itself"
 
 
+@pytest.mark.long
 def test_an_address_of_vagrants_nat(clean, saw_nothing):
     for name in ("host1", "host2", "host3"):
         clean.do(

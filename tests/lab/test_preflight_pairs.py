@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.bed import load
+from tests.lab.marks import long
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -120,6 +121,7 @@ def test_one_way(place, check, protocol, port):
     )
 
 
+@pytest.mark.long
 @WITHOUT
 @pytest.mark.parametrize(("check", "protocol", "port"), PORTS[:1])
 def test_both_ways(place, check, protocol, port):
@@ -130,6 +132,7 @@ def test_both_ways(place, check, protocol, port):
     assert not any("one way" in f["seen"] for f in found)
 
 
+@pytest.mark.long
 @WITHOUT
 @pytest.mark.parametrize(("check", "protocol", "port"), PORTS[1:2])
 def test_one_host_and_all_others_is_told_once(place, check, protocol, port):
@@ -145,12 +148,14 @@ def test_the_stores_port(clean):
     assert findings(clean)[0] == [("pairs.tcp-8501", "error", "host2", "host1")]
 
 
+@pytest.mark.long
 def test_the_stores_port_from_everywhere(clean):
     cut(clean, "host2", "host1", *to("tcp", 8501))
     cut(clean, "host3", "host1", *to("tcp", 8501))
     assert findings(clean)[0] == [("pairs.tcp-8501", "error", "host1", "")]
 
 
+@pytest.mark.long
 def test_ports_of_the_store_that_one_server_does_not_need(place):
     for protocol in ("tcp", "udp"):
         cut(place, "host2", "host1", "-p", protocol, "--dport", "8300:8301")
@@ -169,6 +174,7 @@ def test_nothing_arrives_at_all(place):
     assert findings(place)[0] == [("pairs.path", "error", "host3", "host2")]
 
 
+@pytest.mark.long
 @WITHOUT
 def test_echo_requests_that_do_not_pass_are_but_a_note(place):
     for pair in permutations(HOSTS, 2):
@@ -186,6 +192,7 @@ def test_packets_that_get_lost(place):
     assert ("pairs.loss", "warning", "host3") in found
 
 
+@pytest.mark.long
 @WITHOUT
 def test_a_long_way(place):
     host3 = place.lab.host("host3")
@@ -211,6 +218,7 @@ def test_a_path_that_is_too_small(place):
     assert "`network: mtu: 1400`" in found["fix"]
 
 
+@pytest.mark.long
 def test_a_path_that_is_small_and_a_network_made_for_it(clean):
     shrink(clean)
     assert findings(clean, "--mtu", "1400") == ([], [])
@@ -240,10 +248,7 @@ def squatter(bed, host, protocol, number):
     ("host", "port"),
     [
         ("host2", "tcp 7946"),
-        ("host3", "udp 7946"),
-        ("host1", "tcp 8500"),
-        ("host1", "tcp 8501"),
-        ("host1", "udp 8600"),
+        *long(("host3", "udp 7946"), ("host1", "tcp 8500"), ("host1", "tcp 8501"), ("host1", "udp 8600")),
     ],
 )
 def test_a_port_of_somebody_else(clean, host, port):

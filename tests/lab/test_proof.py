@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.lab.bed import CURL, GREEN, NET, changes, load, red
+from tests.lab.marks import on_both, on_current
 
 pytestmark = pytest.mark.lab
 
@@ -17,6 +18,7 @@ def proven(bed, *words, status=0):
     return ran, load(file)
 
 
+@on_both
 def test_a_proof_changes_nothing_and_starts_nothing(deployed):
     before = deployed.state()
     ran, found = proven(deployed, "--repeat", "2")
@@ -31,6 +33,7 @@ def test_a_proof_changes_nothing_and_starts_nothing(deployed):
     assert changes(before, deployed.state()) == []
 
 
+@on_current
 def test_a_proof_needs_two_hosts(deployed):
     ran = deployed.fab("validate-overlay", "-H", "host1", "--json", str(deployed.folder / "alone.json"))
     assert (ran.status, ran.said.splitlines()[0]) == (
@@ -40,6 +43,7 @@ def test_a_proof_needs_two_hosts(deployed):
     assert load(deployed.folder / "alone.json")["green"] is False
 
 
+@on_current
 def test_checks_are_chosen_by_name(deployed):
     ran, found = proven(deployed, "--check", "dns|icmp", "--exclude", "underlay")
     assert "6 of 6 directed pairs green on overweave" in ran.out
@@ -47,6 +51,7 @@ def test_checks_are_chosen_by_name(deployed):
     assert [pair["underlay"] for pair in found["pairs"]] == [{}] * 6
 
 
+@on_both
 def test_without_perl_the_probes_own_tools_check(deployed):
     deployed.do("host2", "mv /usr/bin/perl /usr/bin/perl.away")
     deployed.undo.append(lambda: deployed.do("host2", "mv /usr/bin/perl.away /usr/bin/perl"))
@@ -66,6 +71,7 @@ def test_without_perl_the_probes_own_tools_check(deployed):
     assert blamed == {("host1", "host2"), ("host2", "host1")}
 
 
+@pytest.mark.long
 def test_a_deployment_waits_for_what_engines_are_late_with(deployed):
     """As behind a restart, where an engine heard of the others' containers only when all checks were over."""
     inside = "nsenter --net=$(ls /var/run/docker/netns/1-*)"

@@ -6,13 +6,14 @@ import re
 
 import pytest
 from tests.lab.bed import DROP_IN, GREEN, NET, NOTHING_TO_DO, differences
+from tests.lab.marks import long
 
 from overweave.lab.waiting import wait_for
 from overweave.remote.ssh.errors import NOT_ACCEPTED
 
 pytestmark = pytest.mark.lab
 
-EVERYWHERE = ("deploy-overlay", "plan-overlay", "validate-overlay", "status", "destroy-overlay")
+EVERYWHERE = ("deploy-overlay", *long("plan-overlay", "validate-overlay", "status", "destroy-overlay"))
 
 
 @pytest.fixture
@@ -188,6 +189,7 @@ def test_a_host_key_that_is_unknown_and_one_that_is_accepted(untouched, tmp_path
     untouched.fab("status", inventory=path).ok()
 
 
+@pytest.mark.long
 def test_a_new_key_is_written_where_ssh_writes_it(untouched, tmp_path):
     """Without known_hosts in the inventory it is ~/.ssh/known_hosts, which is made if need be."""
     inventory = untouched.wanted()
@@ -281,6 +283,7 @@ def other_engine(clean):
     return put
 
 
+@pytest.mark.long
 def test_an_engine_after_20_10(clean, other_engine):
     other_engine("20[.]10[.]5+dfsg1", "26.10.5+dfsg1")
     before = clean.state()
@@ -296,6 +299,7 @@ def test_an_engine_after_20_10(clean, other_engine):
     assert clean.state() == before
 
 
+@pytest.mark.long
 def test_an_engine_that_was_built_without_consul(clean, other_engine):
     other_engine("libkv/store/consul", "libkv/store/nobody")
     before = clean.state()
@@ -395,6 +399,7 @@ def test_a_subnet_that_overlaps_a_route(untouched):
     )
 
 
+@pytest.mark.long
 def test_a_subnet_that_overlaps_a_docker_network_of_one_host(clean):
     clean.do(
         "host3", "docker network create --subnet 172.30.0.0/24 -o com.docker.network.bridge.name=mine mine"
@@ -489,6 +494,7 @@ def test_an_archive_that_holds_another_image(untouched):
     )
 
 
+@pytest.mark.long
 def test_an_archive_that_is_no_archive(bare, tmp_path):
     before = bare.state()
     (tmp_path / "broken.tar").write_text("this is no tar")
@@ -513,6 +519,7 @@ def test_a_daemon_json_with_a_cluster_store(untouched):
     )
 
 
+@pytest.mark.long
 def test_a_daemon_json_that_is_broken(untouched):
     untouched.do("host2", "echo '{,}' > /etc/docker/daemon.json")
     untouched.undo.append(lambda: untouched.do("host2", "rm /etc/docker/daemon.json"))
@@ -601,6 +608,7 @@ def test_everything_that_forbids_it_is_said_at_once(untouched):
     )
 
 
+@pytest.mark.long
 def test_a_network_with_other_attributes_and_its_replacement(deployed):
     before = deployed.state()
     network = "network overweave exists with other attributes: subnet 10.211.0.0/16, wanted 10.212.0.0/16"

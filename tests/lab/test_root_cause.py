@@ -7,6 +7,7 @@ import time
 
 import pytest
 from tests.lab.bed import GREEN, SLOT, bed_of, fresh, load
+from tests.lab.marks import on_both
 
 from overweave.lab.waiting import wait_for
 
@@ -46,6 +47,7 @@ def common_cause(bed, host, peer, tasks=("preflight", "doctor")):
     return errors[-1]
 
 
+@on_both
 def test_a_rule_that_drops_vxlan(deployed):
     rule = "INPUT -p udp --dport 4789 -j DROP"
     deployed.undo.append(lambda: deployed.do("host3", f"iptables -D {rule}"))

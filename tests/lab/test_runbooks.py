@@ -32,6 +32,7 @@ PUT_BACK = (
 )
 
 
+@pytest.mark.long
 def test_an_upgrade_goes_from_engine_to_engine_and_leaves_those_that_have_the_version(deployed):
     """As where a run stopped at host2, whose engine has it by now; the store's host comes last."""
 

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import pytest
 from tests.lab.bed import as_made
+from tests.lab.marks import on_current
 from tests.lab.pages import walk
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, on_current]
 
 HOSTS = ("host1", "host2")
 REMOVE = "docker ps -aq | xargs -r docker rm -f; docker network prune -f"

@@ -192,6 +192,7 @@ systemctl restart docker
 """
 
 
+@pytest.mark.long
 def test_an_open_store_is_closed_in_place_under_users_containers(deployed):
     """As the version before tokens has left it."""
     images = deployed.wanted()
@@ -240,6 +241,7 @@ def files(bed):
     return {name: certificates.parse_certificate(bed.do(name, f"cat {TLS}")) for name in HOSTS}
 
 
+@pytest.mark.long
 def test_certificates_and_their_authority_are_changed_under_users_containers(deployed):
     """With one server engines use HTTPS themselves, and restart: each once, and the server's host last."""
     image = deployed.wanted()["images"]["probe"]

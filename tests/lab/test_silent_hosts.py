@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
+from tests.lab.marks import on_both, on_current
 
 from overweave.remote.ssh.errors import NOT_ACCEPTED
 
@@ -28,6 +29,7 @@ def told(ran):
     return found
 
 
+@on_both
 def test_looks_go_on_without_a_host_that_does_not_answer(silent):
     bed, why = silent
     proof = told(bed.fab("validate-overlay", "--json", "-"))
@@ -48,6 +50,7 @@ def test_looks_go_on_without_a_host_that_does_not_answer(silent):
     assert f"\nhost2 was not asked: {why}\n  -> {NOT_ACCEPTED}\n" in status.out
 
 
+@on_current
 def test_changes_need_all_hosts_and_say_how_they_go_without(silent):
     bed, why = silent
     before = bed.state()

@@ -218,6 +218,7 @@ def test_an_overlay_goes_while_its_store_is_down(clean):
     assert differences(clean.pristine, clean.state()) == []
 
 
+@pytest.mark.long
 def test_a_consul_that_somebody_else_runs_is_used_and_left_as_it_is(clean):
     place = f"{NET}.13:8510"
     api = f"curl -sf http://{place}/v1"

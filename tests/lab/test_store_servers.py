@@ -158,6 +158,7 @@ def test_the_leader_is_killed_and_a_counter_loses_nothing(grown):
     assert kept.acknowledged > 10 * joined["host4"]
 
 
+@pytest.mark.long
 def test_the_host_of_the_leader_loses_power_and_containers_go_on_and_join(grown):
     lost = leader(grown, "host4")
     others = [name for name in NAMES if name != lost]
@@ -202,6 +203,7 @@ def has_archive(bed, image, script):
     bed.write(bed.inventory.name, wanted)
 
 
+@pytest.mark.long
 def test_another_host_carries_a_server_and_its_old_host_an_agent(grown):
     before = grown.living(*NAMES)
     ran = grown.fab("store-replace-server", "host2", "--by", "host4", "--yes").ok()
@@ -243,6 +245,7 @@ def test_a_version_too_far_is_refused_and_an_image_that_does_not_run_taken_back(
     assert grown.living(*NAMES) == before
 
 
+@pytest.mark.long
 def test_an_upgrade_goes_from_server_to_server_and_engines_notice_nothing(grown):
     has_archive(grown, "consul:next", "docker tag consul:1.8.7 consul:next")
     before = grown.living(*NAMES)
@@ -259,6 +262,7 @@ def test_an_upgrade_goes_from_server_to_server_and_engines_notice_nothing(grown)
     assert grown.deploy().ok().out == NOTHING_TO_DO
 
 
+@pytest.mark.long
 def test_a_server_is_taken_away_but_not_the_last_ones(grown):
     ran = grown.fab("store-remove-server", "host3", "--yes").ok()
     assert ran.out.startswith("WARNING all hosts: 2 servers would run the store\n")
@@ -277,6 +281,7 @@ def test_a_server_is_taken_away_but_not_the_last_ones(grown):
     assert ": the quorum is not lost\n" in refused.said
 
 
+@pytest.mark.long
 def test_a_quorum_that_is_lost_comes_back_from_the_server_that_is_left(grown):
     before = grown.living(*NAMES)
     grown.do("host4", "docker rm -f consul && docker volume rm overweave-consul")
@@ -290,12 +295,14 @@ def test_a_quorum_that_is_lost_comes_back_from_the_server_that_is_left(grown):
     grown.do("host3", f"docker run --rm --network overweave {grown.wanted()['images']['probe']} true")
 
 
+@pytest.mark.long
 def test_a_part_of_the_fleet_is_not_taken_away(grown):
     refused = grown.fab("destroy-overlay", "--yes", "-H", "host1,host2,host3")
     assert refused.status == 4
     assert f"it is in an overlay whose store is at {NET}.14, which is none of the hosts given" in refused.said
 
 
+@pytest.mark.long
 def test_containers_become_services_one_after_the_other_and_engines_notice_nothing(grown):
     before = (grown.living(*NAMES), network(grown), members(grown))
     wanted = grown.wanted()
@@ -309,6 +316,7 @@ def test_containers_become_services_one_after_the_other_and_engines_notice_nothi
     assert grown.deploy().ok().out == NOTHING_TO_DO
 
 
+@pytest.mark.long
 def test_a_service_is_made_an_agent_again(grown):
     grown.fab("store-remove-server", "host2", "--yes").ok()
     assert members(grown) == [(name, name in ("host1", "host4")) for name in NAMES]

@@ -6,6 +6,7 @@ import re
 
 import pytest
 from tests.lab.bed import GREEN, NOTHING_TO_DO, changes, differences, load
+from tests.lab.marks import on_both, on_current
 from tests.lab.pages import walk
 
 from overweave.lab import faults
@@ -39,6 +40,7 @@ def test_what_would_not_be_encrypted_is_refused(swarm):
     assert ("the kernel can't encrypt packets (ESP)" in told) is (can == "no\n")
 
 
+@on_both
 def test_it_is_deployed_and_proven_and_no_engine_restarts(swarm):
     before = swarm.pids()
     ran = swarm.deploy("--backend", "swarm").ok()
@@ -61,6 +63,7 @@ def test_it_is_deployed_and_proven_and_no_engine_restarts(swarm):
     assert changes(state, swarm.state()) == []
 
 
+@on_both
 def test_what_looks_at_an_overlay_looks_at_this_one(swarm):
     status = swarm.fab("status").ok().out
     assert "\nswarm, leader host1, 3 of 3 nodes ready\nnetwork: " in status, "no store, and no gossip of one"
@@ -75,6 +78,7 @@ def test_what_looks_at_an_overlay_looks_at_this_one(swarm):
     )
 
 
+@on_current
 def test_containers_of_users_reach_each_other_by_name(swarm):
     """As the page tells it that people learn it by."""
     swarm.undo += [
@@ -85,6 +89,7 @@ def test_containers_of_users_reach_each_other_by_name(swarm):
     swarm.mend()
 
 
+@on_both
 def test_a_network_that_nothing_on_a_worker_uses_is_proven(swarm):
     """A worker does not list it."""
     swarm.do("host1", "docker network create -d overlay --attachable side; docker node demote host3")
@@ -96,6 +101,7 @@ def test_a_network_that_nothing_on_a_worker_uses_is_proven(swarm):
     assert swarm.do("host1", "ls /var/lib/overweave/proven") == "overweave\n", "nobody would remove its note"
 
 
+@on_both
 def test_the_leader_loses_its_power_and_comes_back(swarm):
     """The others go on; behind it all pairs are proven again without a command."""
 
@@ -117,6 +123,7 @@ def test_the_leader_loses_its_power_and_comes_back(swarm):
     assert load(report)["between"] == "containers that stand on the network"
 
 
+@on_both
 def test_its_certificates_and_tokens_are_made_anew_and_no_engine_restarts(swarm):
     before = swarm.pids()
     inspect = "docker swarm ca; docker swarm join-token -q worker; docker swarm join-token -q manager"
@@ -133,6 +140,7 @@ def test_its_certificates_and_tokens_are_made_anew_and_no_engine_restarts(swarm)
     assert swarm.pids() == before
 
 
+@on_both
 def test_a_manager_that_is_locked_is_told_and_opened(swarm):
     locks = swarm.wanted() | {"backend": "swarm", "store": {}, "swarm": {"autolock": True}}
     assert swarm.fab("deploy-overlay", inventory=swarm.write("locks.yml", locks)).ok()
@@ -158,6 +166,7 @@ def test_a_manager_that_is_locked_is_told_and_opened(swarm):
     wait_for(lambda: "ENCRYPTED" not in swarm.do("host1", f"cat {KEY}"), 30, "a key in clear")
 
 
+@on_both
 def test_one_manager_goes_on_alone_where_the_others_are_lost(swarm):
     """Of two managers one is gone: no majority is left. A worker, and what runs on it, stays."""
     swarm.do("host1", "docker node demote host3")
@@ -190,17 +199,18 @@ def test_one_manager_goes_on_alone_where_the_others_are_lost(swarm):
 SHOP = """
 printf x | docker secret create password -
 echo a | docker config create page -
-docker service create -d --name shop --secret password --config page --mode global busybox:1.30.1 sleep 100000
+docker service create -d --name shop --secret password --config page --mode global {image} sleep 100000
 """
 
 
+@on_both
 def test_it_is_taken_away_and_leaves_nothing_but_what_users_have_in_the_swarm(swarm):
     def tasks():
         return [swarm.do(h.name, "docker ps -q --no-trunc --filter name=shop") for h in swarm.hosts]
 
     # The host that was lost joins again.
     swarm.deploy("--backend", "swarm").ok()
-    swarm.do("host1", SHOP)
+    swarm.do("host1", SHOP.format(image=swarm.image))
     wait_for(lambda: all(tasks()), 60, "a task on each host")
     before = tasks()
     gone = " ".join(swarm.fab("destroy-overlay", "--yes").ok().out.split())

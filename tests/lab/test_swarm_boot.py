@@ -7,16 +7,19 @@ import time
 import pytest
 from tests.lab import drill, swarms
 from tests.lab.bed import GREEN
+from tests.lab.marks import long
 
 from overweave.lab.waiting import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = pytest.mark.lab
 CALLS = ("sh", "-ec", "for n in 1 2 3; do ping -c 1 -w 1 app-host$n; done")
 
 
-@pytest.mark.parametrize("managers", [1, 3])
-@pytest.mark.parametrize("engine", ["26", "28"])
-def test_containers_come_back_and_reach_each_other(engine, managers, tmp_path):
+@pytest.mark.parametrize(
+    ("engine", "managers", "losses"),
+    [("28", 3, 1), *long(("28", 3, 2), ("28", 1, 2), ("26", 3, 2), ("26", 1, 2))],
+)
+def test_containers_come_back_and_reach_each_other(engine, managers, losses, tmp_path):
     with swarms.hosts_with(engine, tmp_path) as bed:
         bed.write(bed.inventory.name, bed.wanted() | {"swarm": {"managers": managers}})
         bed.deploy().ok()
@@ -28,7 +31,7 @@ def test_containers_come_back_and_reach_each_other(engine, managers, tmp_path):
         def all_talk():
             return all(host.run(("docker", "exec", f"app-{host.name}", *CALLS)).ok for host in bed.hosts)
 
-        for _ in range(2):
+        for _ in range(losses):
             drill.off(bed.hosts)
             power = time.monotonic()
             drill.on(bed.hosts)

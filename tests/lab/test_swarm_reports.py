@@ -59,7 +59,7 @@ def test_a_host_that_left_comes_back_and_a_service_without_tasks_keeps_the_netwo
     hosts.deploy().ok()
     hosts.do("host2", "docker swarm leave --force")
     assert GREEN in hosts.deploy().ok().out
-    service = f"--name idle --replicas 0 --no-resolve-image --network overweave {swarms.image(hosts)}"
+    service = f"--name idle --replicas 0 --no-resolve-image --network overweave {hosts.image}"
     hosts.do("host1", f"docker service create -d {service}")
     refused = hosts.fab("destroy-overlay", "--yes")
     assert (refused.status, hosts.deploy().out) == (4, NOTHING_TO_DO)
@@ -114,9 +114,7 @@ def test_a_subnet_is_called_full_when_the_last_address_is_given(hosts):
     """docker/docs#10110. Of 16, three are nobody's, and each host has an anchor and a load balancer."""
     hosts.write(hosts.inventory.name, hosts.wanted() | {"network": {"subnet": "10.211.0.0/28"}})
     hosts.deploy().ok()
-    service = (
-        f"--name web --replicas 2 --no-resolve-image --network overweave {swarms.image(hosts)} sleep 9999"
-    )
+    service = f"--name web --replicas 2 --no-resolve-image --network overweave {hosts.image} sleep 9999"
     hosts.do("host1", f"docker service create -d {service}")
     wait_for(lambda: "2/2" in hosts.do("host1", "docker service ls"), 60, "the service")
     assert "addresses.use" not in findings(hosts)
@@ -125,7 +123,7 @@ def test_a_subnet_is_called_full_when_the_last_address_is_given(hosts):
     for host in hosts.hosts:
         swarms.run(hosts, host.name, f"app-{host.name}")
     assert findings(hosts)["addresses.use"]["seen"].startswith("all 16 addresses")
-    assert not hosts.hosts[0].run(("docker", "run", "--network", "overweave", swarms.image(hosts), "true")).ok
+    assert not hosts.hosts[0].run(("docker", "run", "--network", "overweave", hosts.image, "true")).ok
 
 
 def test_a_smaller_mtu_than_needed_stays(hosts):

@@ -7,7 +7,9 @@ import re
 import signal
 
 import pytest
-from tests.lab.bed import DOWN, DROP_IN, GREEN, NET, differences
+from tests.lab.bed import DOWN, DROP_IN, GREEN, NET, SECONDS, differences
+from tests.lab.marks import CURRENT, CURRENT_ID, on_current
+from tests.lab.test_lock import under_way
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -169,7 +171,7 @@ SWARM = ("--backend", "swarm")
 def in_use(clean):
     """Clean hosts with containers of users: one has the name of an anchor, and those on host2 are such as no
     restart policy brings back."""
-    run, forever = "docker run -d --name", "busybox:1.30.1 sleep 100000"
+    run, forever = "docker run -d --name", f"{clean.image} sleep 100000"
     clean.undo.append(lambda: clean.do("host2", "docker rm -f app beside held > /dev/null"))
     clean.undo.append(lambda: clean.do("host3", "docker rm -f overweave-anchor-overweave-host3 > /dev/null"))
     clean.do("host3", f"{run} overweave-anchor-overweave-host3 {forever}")
@@ -188,7 +190,14 @@ def with_engines_anew(bed):
 
 
 @pytest.mark.parametrize(
-    "more", [pytest.param((), id="a store", marks=pytest.mark.long), pytest.param(SWARM, id="a swarm")]
+    ("bed", "more"),
+    [
+        pytest.param(CURRENT, SWARM, id=CURRENT_ID),
+        pytest.param(None, (), id="a store", marks=pytest.mark.long),
+        pytest.param(None, SWARM, id="a swarm", marks=pytest.mark.long),
+    ],
+    indirect=["bed"],
+    scope="session",
 )
 def test_what_fails_last_of_all(in_use, more):
     """Behind the health gate, where all but an anchor is there."""
@@ -302,6 +311,7 @@ def test_an_ssh_connection_that_is_cut_off(clean):
     wait_for(lambda: are_as_before(clean, ready), 60, "host2 as it was")
 
 
+@pytest.mark.long
 def test_the_power_of_a_host_is_lost(clean):
     host3 = clean.lab.host("host3")
     sabotage(clean, "host3", "touch /run/striking; sleep 20", "true")
@@ -318,6 +328,24 @@ def test_the_power_of_a_host_is_lost(clean):
     faults.power_on(host3)
     wait_for(lambda: are_as_before(clean, ready), 60, "host3 as it was")
     works_without(clean)
+
+
+@on_current
+def test_a_host_loses_its_power_in_a_swarm_that_was_just_made(clean):
+    host3 = clean.lab.host("host3")
+    clean.undo.append(lambda: faults.power_on(host3))
+    before = clean.state()
+    with under_way(clean, "host1     create overlay network", "deploy-overlay", "--yes") as process:
+        # It must not come to its end before the host is off.
+        process.send_signal(signal.SIGSTOP)
+        faults.power_off(host3)
+        process.send_signal(signal.SIGCONT)
+        _, err = process.communicate(timeout=SECONDS)
+    assert process.returncode == 3, err
+    assert "  changes rolled back on host1, host2" in err.splitlines()
+    assert "host3 is out of reach: it rolls back its changes by itself" in err
+    faults.power_on(host3)
+    wait_for(lambda: are_as_before(clean, before), 150, "host3 as it was")
 
 
 @pytest.mark.long

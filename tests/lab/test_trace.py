@@ -7,6 +7,7 @@ import re
 
 import pytest
 from tests.lab.bed import NET
+from tests.lab.marks import on_both
 
 pytestmark = pytest.mark.lab
 
@@ -119,6 +120,7 @@ def test_a_healthy_way_between_two_hosts_and_the_packet_at_each_hop(shop):
     )
 
 
+@on_both
 def test_an_alias_and_a_port(shop):
     image = shop.wanted()["images"]["probe"]
     shop.undo.append(lambda: shop.do("host3", "docker rm -f shop-api-1"))
@@ -224,6 +226,7 @@ def test_each_fault_is_at_its_hop_and_its_remedy_mends_it(shop):
     assert (first == last, last) == (False, "the packet arrives, both ways")
 
 
+@on_both
 def test_on_one_host_on_a_bridge_on_two_and_on_none(shop):
     for name, network in (("one", "bridge"), ("two", "bridge"), ("other", "shop"), ("bare", "host")):
         if network == "shop":

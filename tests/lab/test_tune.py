@@ -7,11 +7,12 @@ import signal
 
 import pytest
 from tests.lab.bed import changes
+from tests.lab.marks import on_both
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = pytest.mark.lab
 
 TUNE = ("bench-overlay", "-H", "host1,host3", "--tune", "--seconds", "0.3")
 OFF = "ethtool -K eth0 tx off sg off tso off gso off"
@@ -41,6 +42,7 @@ def settings(bed):
     return bed.do("host3", "ethtool -k eth0; find /etc/systemd/system -name 'overweave-t*'")
 
 
+@on_both
 def test_what_helps_is_kept_across_a_boot_and_can_be_undone(slow):
     before, state = settings(slow), slow.state()
     assert "run `ethtool -K eth0 tx-checksum-ip-generic on" in slow.fab("--dry", *TUNE).ok().out
@@ -62,6 +64,7 @@ def test_what_helps_is_kept_across_a_boot_and_can_be_undone(slow):
     assert settings(slow) == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 def test_a_trial_that_is_broken_off_leaves_nothing(slow, number):
     before = settings(slow)
@@ -69,6 +72,7 @@ def test_a_trial_that_is_broken_off_leaves_nothing(slow, number):
     wait_for(lambda: settings(slow) == before, 60, "the former settings")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("task", ["remove-host host3", "destroy-overlay"])
 def test_a_host_without_the_overlay_has_nothing_of_it(slow, task):
     before = settings(slow)

@@ -9,6 +9,7 @@ import pytest
 from tests.contract.test_proof_watch import SEND, vxlan
 from tests.lab import drill
 from tests.lab.bed import GREEN, NET, NOTHING_TO_DO, SLOT, bed_of, differences, fresh
+from tests.lab.marks import CURRENT, on_both
 
 from overweave.lab.waiting import wait_for
 
@@ -54,6 +55,7 @@ def keep_strangers_out(bed):
     wait_for(lambda: arrived(bed) == 1, 5, "the frame arrives without the rules")
 
 
+@on_both
 def test_an_overlay_in_a_tunnel_survives_a_reboot_and_leaves_nothing(bed):
     bed.make_clean()
     before, installed = bed.state(), packages(bed)
@@ -77,6 +79,18 @@ def test_an_overlay_in_a_tunnel_survives_a_reboot_and_leaves_nothing(bed):
     assert differences(before, bed.state()) == []
     assert packages(bed) == installed
     assert bed.do("host2", RULES) == ""
+
+
+def test_hosts_behind_routers_reach_each_other_through_a_relay(tmp_path):
+    lab = fresh(f"w{SLOT}", hosts=3, subnet=f"10.99.{70 + SLOT}.0/24", engines=[CURRENT], behind_nat=2)
+    with bed_of(lab, tmp_path) as bed:
+        ran = bed.deploy("--encrypt").ok()
+        assert "host2 and host3 go through host1" in ran.out
+        assert GREEN in ran.out
+        assert re.search(CLEAR, ran.out)
+        assert bed.deploy().out == NOTHING_TO_DO
+        ends = (f"overweave-anchor-overweave-host{number}" for number in (2, 3))
+        assert "through host1" in bed.fab("trace", *ends).ok().out
 
 
 @pytest.mark.long

@@ -13,6 +13,7 @@ import pytest
 from tests.lab import drill
 from tests.lab.bed import GREEN, NET, NOTHING_TO_DO, SLOT, bed_of, changes, differences, fresh
 from tests.lab.counter import SERVER, counting
+from tests.lab.marks import on_both
 from tests.lab.test_tunnel import CLEAR, packages
 
 from overweave.lab import Lab
@@ -24,7 +25,7 @@ BACKENDS = {
     "etcd": ("20.10-etcd", "20.10-consul"),
     "swarm": ("28", "20.10-consul"),
 }
-"""The engines of a lab for each. Redis comes with Debian 11."""
+"""The engines of a lab for each."""
 
 
 def on_all(bed, script):
@@ -51,6 +52,7 @@ def without_loss(counter, what):
     assert figures.lost == 0
 
 
+@on_both
 def test_in_and_out_under_a_counter_with_new_keys_and_faults_in_between(deployed):
     bed = deployed
     on_all(bed, STRICT.format(1))

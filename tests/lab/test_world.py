@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 from tests.lab import world
 from tests.lab.bed import NOTHING_TO_DO, SLOT, bed_of, fresh
+from tests.lab.marks import long
 
 pytestmark = pytest.mark.lab
 
 
-@pytest.fixture(params=["20.10-consul", "26", "28"])
+@pytest.fixture(params=["28", *long("20.10-consul", "26")])
 def hosts(request, tmp_path):
     """Two hosts with an engine, and a user's world on them."""
     lab = fresh(f"w{SLOT}", hosts=2, subnet=f"10.99.{20 + SLOT}.0/24", engines=[request.param])

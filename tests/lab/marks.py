@@ -1,0 +1,21 @@
+"""Which engine the shared hosts of a test have. Without one of these marks it is Docker 20.10 with Consul."""
+
+import pytest
+
+CURRENT = "28"
+CURRENT_ID = f"docker{CURRENT}"
+"""In the id of each test whose shared hosts have the current engine."""
+
+current = pytest.param(CURRENT, id=CURRENT_ID)
+on_current = pytest.mark.parametrize("bed", [current], indirect=True)
+"""For what does not depend on the backend."""
+on_both = pytest.mark.parametrize(
+    "bed", [current, pytest.param(None, id="docker20.10", marks=pytest.mark.long)], indirect=True
+)
+"""For what does: the old engine is the variant."""
+
+
+def long(*cases):
+    """Cases of a parametrized test that are variants. A tuple has a value for each parameter."""
+    values = (case if isinstance(case, tuple) else (case,) for case in cases)
+    return [pytest.param(*its, marks=pytest.mark.long) for its in values]
