@@ -19,9 +19,8 @@ from overweave.overlay.doctor import examine
 from overweave.overlay.doctor import repair as doctor_repair
 from overweave.overlay.doctor.endpoints import GONE
 from overweave.overlay.doctor.fault import Checkup
-from overweave.overlay.doctor.plan import returning, steps_for_lost_hosts
+from overweave.overlay.doctor.plan import returning, steps_for_lost_hosts, unfixable
 from overweave.overlay.doctor.silent import with_silent
-from overweave.overlay.doctor.unfixable import unfixable
 from overweave.overlay.restarts import told_of_deleted
 from overweave.remote.steps import DisconnectEndpoint, Plan, RejoinNetwork, RestartEngine
 

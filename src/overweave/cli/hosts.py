@@ -9,7 +9,7 @@ from pathlib import Path
 from rich.console import Group
 from rich.text import Text
 
-from overweave.backends.swarm.succession import promoted
+from overweave.backends.swarm.managers import promoted
 from overweave.cli.report import data, text
 from overweave.cli.report.hosts import change
 from overweave.core.errors import Refused, UsageError

@@ -6,9 +6,9 @@ from pathlib import Path
 
 from rich.text import Text
 
-from overweave.backends.cluster_store import gossip_key
+from overweave.backends.cluster_store import rotation
 from overweave.backends.cluster_store.gather import gather_for_consul
-from overweave.backends.cluster_store.rotate_certificates import prepare, rotate
+from overweave.backends.cluster_store.rotation import prepare, rotate
 from overweave.backends.swarm.rotate import certificates
 from overweave.cli.report import data
 from overweave.core.command import Secret
@@ -47,7 +47,7 @@ def rotate_gossip_key(
     Example: fab rotate-gossip-key -H host1,host2
     """
     with start(c, "rotate-gossip-key", hosts, dry_run, json=json) as run:
-        plan = gossip_key.gossip_key(gather_for_consul(run.session))
+        plan = rotation.gossip_key(gather_for_consul(run.session))
         renew(run, plan, "the gossip key is replaced on all agents of the store")
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from tests.unit.overlay.doctor.overlay import Overlay
 
-from overweave.backends.cluster_store.lost_address import find_address, strangers
+from overweave.backends.cluster_store.remaining import find_address, strangers
 from overweave.core.errors import Refused
 from overweave.core.model import Access, Host
 from overweave.remote.facts.store.consul import Member

@@ -9,7 +9,7 @@ from tests.unit.hosts.test_leave_swarm import roles
 from tests.unit.overlay.test_status import in_a_swarm
 
 from overweave.backends.swarm.leave import remove_dead
-from overweave.backends.swarm.succession import Succession, succession
+from overweave.backends.swarm.managers import Succession, succession
 from overweave.remote.facts.live import Live
 
 

@@ -9,7 +9,7 @@ from tests.contract.fakes import FakeEngine
 from tests.golden.site import inventory_of
 from tests.golden.test_plans import deployed
 
-from overweave.backends.cluster_store.occupied import unreached
+from overweave.backends.cluster_store.removal import unreached
 from overweave.backends.cluster_store.teardown import teardown
 from overweave.core.errors import Refused
 from overweave.overlay.occupied import in_use

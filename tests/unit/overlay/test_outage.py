@@ -14,7 +14,7 @@ from overweave.core.errors import Unreachable
 from overweave.core.findings import error, warning
 from overweave.core.not_asked import NotAsked
 from overweave.overlay.doctor.fault import Checkup, Fault
-from overweave.overlay.doctor.unfixable import unfixable
+from overweave.overlay.doctor.plan import unfixable
 from overweave.overlay.status import summarize
 from overweave.remote.steps import Plan, RestartEngine, Stage
 

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from overweave.core.model import Batch, Fleet
 from overweave.overlay.addresses import Advertise
 from overweave.overlay.network import users_containers
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import AwaitLeader, PassGate, Stage, Step
@@ -35,15 +34,14 @@ def in_batches(
         groups = [first + hosts] if first or hosts else []
         gates = health_gates(facts, advertise, groups)
         restarts = Stage("engines", tuple(engines), guarded=True)
-        return [restarts, *(Stage("gate", gate) for gate in gates)]
+        return [restarts, Stage("gate", tuple(gates))]
     groups = [first, *parts] if first else parts
+    gates = health_gates(facts, advertise, groups, prove=True)
     stages = []
-    for number, (part, gate) in enumerate(
-        zip(groups, health_gates(facts, advertise, groups, prove=True), strict=True), 1
-    ):
+    for number, (part, gate) in enumerate(zip(groups, gates, strict=True), 1):
         steps = tuple(step for step in engines if step.host in part)
         title = f"batch {number} of {len(groups)}"
-        stages += [Stage(f"engines, {title}", steps, guarded=True), Stage(f"gate of {title}", gate)]
+        stages += [Stage(f"engines, {title}", steps, guarded=True), Stage(f"gate of {title}", (gate,))]
     return stages
 
 
@@ -68,43 +66,25 @@ def health_gates(
     *,
     registered: bool = True,
     prove: bool = False,
-) -> list[tuple[Step, ...]]:
+) -> Iterator[PassGate]:
     """A gate for each group of hosts that restart one after the other."""
-    fleet = facts.fleet
+    names = facts.fleet.names
+    prove = prove and all(facts.hosts[name].network(facts.fleet.network.name) for name in names)
     later = [name for group in groups for name in group]
-    gates: list[tuple[Step, ...]] = []
     for group in groups:
         later = later[len(group) :]
-        # Engines without flags can't gossip yet. All others must see the group, and be seen by it.
-        speaking = [name for name in fleet.names if name not in later or name in facts.views]
-        has_network = all(
-            isinstance(engine := facts.hosts[name].engine, Engine) and engine.network(fleet.network.name)
-            for name in fleet.names
-        )
-        gates.append(
-            (
-                PassGate(
-                    "",
-                    "engines restart",
-                    tuple(group),
-                    {name: advertise[name].node for name in group} if registered else {},
-                    # Until its own turn, an engine gossips at its present address.
-                    {
-                        name: str(facts.views[name].address) if name in later else advertise[name].address
-                        for name in speaking
-                    }
-                    if registered
-                    else {},
-                    {
-                        name: users_containers(engine)
-                        for name in group
-                        if isinstance(engine := facts.hosts[name].engine, Engine)
-                    },
-                    prove=prove and has_network,
-                ),
-            )
-        )
-    return gates
+        nodes, gossip = {}, {}
+        if registered:
+            nodes = {name: advertise[name].node for name in group}
+            # Engines without flags can't gossip yet. All others must see the group, and be seen by it. Until
+            # its own turn, an engine gossips at its present address.
+            gossip = {
+                name: str(facts.views[name].address) if name in later else advertise[name].address
+                for name in names
+                if name not in later or name in facts.views
+            }
+        containers = {name: users_containers(facts.engines[name]) for name in group if name in facts.engines}
+        yield PassGate("", "engines restart", tuple(group), nodes, gossip, containers, prove=prove)
 
 
 def in_order(host: HostFacts, restart: Sequence[Step], run: Sequence[Step]) -> list[Step]:

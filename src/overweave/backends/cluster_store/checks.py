@@ -34,27 +34,20 @@ class ClusterStoreChecks(Checks):
     def preflight(self) -> Added[Check]:
         from overweave.overlay.preflight import covered, exposed, identity, taken_ports, tunnel_move
 
-        from .preflight import (
-            docker_config,
-            engine,
-            external_store,
-            ports,
-            store,
-            store_program,
-            store_records,
-        )
+        from . import lost_records
+        from .preflight import engine, external_store, ports, store
 
         return {
-            tunnel_move.split_packets: (engine.store_support, docker_config.configurations),
+            tunnel_move.split_packets: (engine.store_support, engine.configurations),
             covered.gateway_bridges: (
                 store.kinds,
                 store.elsewhere,
                 store.ways_to_ports,
                 external_store.ours,
                 external_store.reached,
-                store_records.records,
+                lost_records.records,
             ),
-            identity.host_names: (store.place, store_program.programs),
+            identity.host_names: (store.place, store.programs),
             exposed.ports: (store.servers, store.ports),
             taken_ports.ports: (ports.of_another_store,),
         }
@@ -63,26 +56,27 @@ class ClusterStoreChecks(Checks):
         from overweave.overlay.doctor import endpoints as shared
         from overweave.overlay.doctor import engines, forwarding, leftovers, standing
 
-        from .doctor import backups, capacity, certificates, endpoints, former_places, gossip, store
+        from .doctor import endpoints, gossip, maintenance, records, store
 
         return {
             engines.running: (store.store, store.parts, store.registered, store.advertised),
             engines.threads: (gossip.whole, gossip.silent, store.forgotten),
-            forwarding.rows: (former_places.remembered, endpoints.stale, endpoints.unrecorded),
+            forwarding.rows: (gossip.remembered, endpoints.stale, endpoints.unrecorded),
             shared.gateways: (endpoints.unheld,),
             leftovers.namespaces: (
-                capacity.addresses,
-                capacity.values,
-                capacity.unreadable,
+                records.addresses,
+                records.values,
+                records.unreadable,
                 endpoints.unseen,
             ),
-            standing.preflight_findings: (backups.scheduled, certificates.ending),
+            standing.preflight_findings: (maintenance.scheduled, maintenance.ending),
         }
 
     def standing(self) -> Sequence[Check]:
-        from .preflight import docker_config
 
-        return (docker_config.configurations,)
+        from .preflight import engine
+
+        return (engine.configurations,)
 
     def ports(self, facts: FleetFacts) -> Sequence[Need]:
         from .preflight import ports
@@ -121,7 +115,7 @@ class ClusterStoreChecks(Checks):
         return records.with_records(session, live)
 
     def reported_entries(self, live: Live, places: Places) -> Mapping[str, set[str]]:
-        from .doctor.former_places import outdated
+        from .doctor.gossip import outdated
 
         return {
             host: {word for _, gone in outdated(live, places, host) for word in (gone.address, gone.mac)}

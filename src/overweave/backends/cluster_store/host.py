@@ -11,9 +11,9 @@ from overweave.core.model import Fleet
 from overweave.core.render import render
 from overweave.overlay.addresses import Advertise
 from overweave.overlay.network import remove_anchors
+from overweave.overlay.planner import record_first_state
 from overweave.overlay.restarts import restart
 from overweave.remote.certificates import Wanted, fingerprint
-from overweave.remote.facts.before import Before
 from overweave.remote.facts.credentials import (
     AUTHORITY,
     ENVIRONMENT,
@@ -26,7 +26,7 @@ from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.steps import AwaitLeader, RecordBefore, RemoveFile, Step, WriteFile, WriteSecret
+from overweave.remote.steps import AwaitLeader, RemoveFile, Step, WriteFile, WriteSecret
 from overweave.remote.stores import consul, etcd
 
 from . import agent as store_agent
@@ -80,13 +80,7 @@ def configure(
     """The files to write, and the restart of the engine if it needs one."""
     assert isinstance(host.unit, Unit)
     assert isinstance(host.engine, Engine)
-    files: list[Step] = []
-    # A stopped engine can't say what it has. The next plan notes that, when the engine runs.
-    if host.before is None and host.engine.running:
-        before = Before(
-            frozenset(n.name for n in host.engine.networks), host.engine.images, host.drop_in_folder
-        )
-        files.append(RecordBefore(host.name, "first deployment on this host", before))
+    files = record_first_state(host)
     content = render(
         "docker.service.conf.j2", exec_start=host.unit.exec_start, flags=wanted, environment=ENVIRONMENT
     )

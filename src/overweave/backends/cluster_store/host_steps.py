@@ -8,10 +8,9 @@ from functools import cached_property
 
 from overweave.core.model import Fleet
 from overweave.overlay import address_unit, boot_unit
-from overweave.overlay.addresses import Advertise, addresses
 from overweave.overlay.images import provide_images
 from overweave.overlay.network import remove_left_over_probes
-from overweave.remote.facts.fleet import FleetFacts
+from overweave.overlay.planner import Planner
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import AwaitAgent, AwaitLeader, MoveMember, MoveStore, RecordBefore, Step
 from overweave.remote.stores import consul
@@ -23,18 +22,8 @@ from .lost_records import networks_are_gone
 
 
 @dataclass(frozen=True)
-class Situation:
-    """The facts of all hosts, and what follows from them for the whole deployment."""
-
-    facts: FleetFacts
-
-    @property
-    def fleet(self) -> Fleet:
-        return self.facts.fleet
-
-    @cached_property
-    def advertise(self) -> dict[str, Advertise]:
-        return addresses(self.facts)[0]
+class Situation(Planner):
+    """The facts of all hosts, and what follows from them for the store."""
 
     @property
     def peers(self) -> dict[str, str]:

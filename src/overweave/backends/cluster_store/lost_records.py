@@ -1,10 +1,15 @@
-"""Containers on overlays that the store has no record of. Pure."""
+"""Containers on overlays that the store has no record of. A deployment would duplicate the network."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
+from overweave.core.findings import Finding, error
+from overweave.overlay.network import users_containers
 from overweave.remote.facts.attachments import Attachment
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.steps import some
 
 from . import agent as store_agent
 
@@ -67,3 +72,59 @@ def networks_are_gone(facts: FleetFacts) -> bool:
     and can create no network until they restart (``Pool overlaps with other one``, measured)."""
     known = recorded(facts)[0] or frozenset()
     return any(a.network not in known for attachments in unrecorded_on(facts).values() for a in attachments)
+
+
+REBUILD = "`fab store-rebuild` writes what the hosts know"
+RESTORE = "`fab store-restore FILE` puts a backup back"
+
+
+def records(facts: FleetFacts) -> list[Finding]:
+    """Users' containers on overlays that the store has no record of, or no endpoint of theirs.
+
+    Overweave's own containers don't count: they are recreated.
+    """
+    known, _ = recorded(facts)
+    findings = []
+    for id_, attachments in _by_network(facts, unrecorded_on(facts)).items():
+        users = [f"{a.container} on {host}" for host, a in attachments if a.container in _users(facts, host)]
+        if not users:
+            continue
+        name = attachments[0][1].network_name
+        network = f"network {name} (id {id_[:12]}{_vnis(facts, id_)})"
+        if id_ in (known or ()):
+            seen = f"the store is older than what runs: it has no endpoint of {some(users)} on {network}"
+            matters = "other hosts don't know their names, and their addresses may be given away (moby#18841)"
+            fix = f"{REBUILD}; or, if you have a newer one, {RESTORE}"
+            findings.append(error("store.older", seen, matters=matters, fix=fix))
+        else:
+            seen = f"the store has lost its data: it has no record of {network}, which {some(users)} "
+            seen += "uses" if len(users) == 1 else "use"
+            matters = "a new network would have another id, and these containers would stay on the old one"
+            findings.append(error("store.lost", seen, matters=matters, fix=f"{RESTORE}, or {REBUILD}"))
+    return findings
+
+
+def _by_network(
+    facts: FleetFacts, suspects: Mapping[str, tuple[Attachment, ...]]
+) -> dict[str, list[tuple[str, Attachment]]]:
+    """The attachments that a second pass found, too, if there was one. When a container ends, the store
+    forgets it a moment before its engine lists it as ended."""
+    by_network: dict[str, list[tuple[str, Attachment]]] = {}
+    for host, attachments in suspects.items():
+        again = facts.remembered.get(host)
+        remaining = None if again is None else {joined.endpoint for joined in again.joined}
+        for attachment in attachments:
+            if remaining is None or attachment.endpoint in remaining:
+                by_network.setdefault(attachment.network, []).append((host, attachment))
+    return by_network
+
+
+def _users(facts: FleetFacts, host: str) -> tuple[str, ...]:
+    engine = facts.hosts[host].engine
+    return users_containers(engine) if isinstance(engine, Engine) else ()
+
+
+def _vnis(facts: FleetFacts, network: str) -> str:
+    segments = [s for remembered in facts.remembered.values() for s in remembered.segments.get(network, ())]
+    vnis = sorted({segment.vni for segment in segments})
+    return f", VNI {some(map(str, vnis))}" if vnis else ""

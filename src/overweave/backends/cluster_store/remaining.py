@@ -1,14 +1,21 @@
-"""The live state of the hosts that stay when one leaves. Pure."""
+"""What the remaining hosts know when one leaves: their live state, and a dead host's address. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+import re
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from ipaddress import IPv4Address
 
+from overweave.core.errors import Refused
+from overweave.core.model import Host
 from overweave.overlay.addresses import addresses
+from overweave.remote.facts.boot_unit import UNIT_FILE
 from overweave.remote.facts.live import Live
+from overweave.remote.facts.parsing import ipv4
 from overweave.remote.facts.store.consul import Member
 from overweave.remote.facts.store.records import Endpoint
+from overweave.remote.stores import consul
 
 from .placement import mark_servers
 
@@ -63,3 +70,69 @@ def still_answers(live: Live, members: Sequence[Member], address: str) -> bool:
 def endpoints_at(live: Live, address: str) -> tuple[Endpoint, ...]:
     """The endpoints that the store records at this address."""
     return tuple(e for e in (live.records.endpoints if live.records else ()) if e.locator == address)
+
+
+HINT = "give the address that the host had: --address ADDRESS"
+
+
+def strangers(live: Live, members: Sequence[Member], among: Collection[str]) -> dict[str, frozenset[str]]:
+    """Addresses of engines outside these hosts, with their names, as the store, the gossips and the hosts
+    ``among`` know them."""
+    names_at: dict[str, set[str]] = {}
+
+    def note(address: str, name: str = "") -> None:
+        if ipv4(address):
+            names_at.setdefault(address, set()).update({name} - {""})
+
+    for node in live.records.nodes if live.records else ():
+        note(node.rpartition(":")[0])
+    for endpoint in live.records.endpoints if live.records else ():
+        note(endpoint.locator)
+    for name, view in live.facts.views.items():
+        for heard in view.members if name in among else ():
+            note(str(heard.address), heard.name)
+    for member in members:
+        if not member.gone:
+            note(member.address, member.name)
+    own = set[str]()
+    for name in among:
+        host = live.facts.hosts[name]
+        own |= {str(a.ip) for i in host.interfaces.all for a in i.addresses}
+        for word in re.findall(r"\d{1,3}(?:\.\d{1,3}){3}", host.boot.files.get(UNIT_FILE, "")):
+            note(word)
+        for address in consul.servers_of(host.store_config):
+            note(address)
+    return {address: frozenset(names) for address, names in names_at.items() if address not in own}
+
+
+def find_address(
+    name: str,
+    host: Host | None,
+    known: Mapping[str, frozenset[str]],
+    address: str = "",
+    *,
+    moved: bool = False,
+) -> str:
+    """The address that a host advertised, "" if nobody knows one. ``host`` is the inventory's entry,
+    ``known`` comes from `strangers`, and ``address`` from the user. ``moved``: another machine has the host's
+    name now, and perhaps another address.
+
+    Raises `Refused` if several addresses are possible.
+    """
+    candidates = [address, host.advertise or "" if host else "", host.access.address if host else "", name]
+    for candidate in map(ipv4, candidates):
+        if candidate and (candidate in known or candidate == ipv4(address)):
+            return candidate
+    called = {name, host.access.address if host else name}
+    fitting = [candidate for candidate, names in known.items() if names & called]
+    if len(fitting) == 1:
+        return fitting[0]
+    if not known or (any(map(ipv4, candidates)) and not moved):
+        return ""
+    choice = ", ".join(
+        f"{candidate} ({', '.join(sorted(names))})" if names else candidate
+        for candidate, names in sorted(known.items(), key=lambda item: IPv4Address(item[0]))
+    )
+    raise Refused(
+        f"the address of the dead host is not known; it may be one of {choice}", host=name, hint=HINT
+    )

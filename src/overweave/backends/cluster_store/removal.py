@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from overweave.core.errors import (
-    DeadlineExceeded,
-    Refused,
-    refuse,
-)
+from overweave.core.errors import DeadlineExceeded, EngineError, Refused, refuse
 from overweave.core.findings import refusals
 from overweave.core.model import Host
 from overweave.core.parallel import each
+from overweave.core.protocols import EngineReader
 from overweave.core.waiting import wait_until
 from overweave.overlay import occupied
 from overweave.overlay.addresses import addresses
@@ -21,17 +18,19 @@ from overweave.overlay.leaving import gather_live
 from overweave.overlay.session import Session
 from overweave.remote.apply.gossip import view
 from overweave.remote.facts.docker_unit import Unit
+from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
+from overweave.remote.facts.networks import NONE_HERE
+from overweave.remote.facts.parsing import reading_answer, text
 from overweave.remote.facts.store import consul as store_facts
 from overweave.remote.facts.store.consul import Member
 from overweave.remote.facts.store.records import NODES
 from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
-from overweave.remote.steps import Plan, make_plan
+from overweave.remote.steps import Plan, RemoveNetwork, make_plan, some
 
-from . import leave, lost_address, obstacles, teardown
+from . import leave, obstacles, remaining, teardown
 from .leave import Known, remove_traces, settings_without_server, undeletable_endpoints, update_peers
-from .occupied import unreached
 from .placement import servers_known_to
 from .preflight import store
 from .remaining import endpoints_at, still_answers, without_engine, without_host
@@ -139,11 +138,11 @@ def _find_address(
 ) -> str:
     """The address that the dead host had, "" if nobody knows one."""
     replaced = name in session.fleet.names
-    strangers = lost_address.strangers(live, known.members, _others(session, name))
+    strangers = remaining.strangers(live, known.members, _others(session, name))
     if replaced and is_deployed(live.facts, name):
         own = {str(a.ip) for i in live.facts.hosts[name].interfaces.all for a in i.addresses}
         strangers = {address: names for address, names in strangers.items() if address not in own}
-    return lost_address.find_address(name, host, strangers, address, moved=replaced)
+    return remaining.find_address(name, host, strangers, address, moved=replaced)
 
 
 def _refuse_to_forget(live: Live, others: Live, name: str, address: str) -> None:
@@ -184,3 +183,40 @@ def _await_silence(session: Session, live: Live, name: str, address: str) -> Non
             host=name,
             hint=f"run `fab remove-host {name}` without --dead, or power the host off first",
         ) from None
+
+
+OURS = ("overweave-anchor-", "overweave-probe-")
+
+
+def unreached(facts: FleetFacts, plan: Plan, ask: Callable[[str], EngineReader]) -> list[Refused]:
+    """As `in_use`, for containers that only the cluster store knows: an engine that died did not remove its
+    records. ``ask`` gives the engine of a host."""
+    name = facts.fleet.network.name
+    removed_by = next((s.host for s in plan.steps if isinstance(s, RemoveNetwork) and s.name == name), "")
+    if not removed_by:
+        return []
+    try:
+        network = ask(removed_by).network(name)
+        with reading_answer(
+            f"what the engine says of network {name} makes no sense", "`docker network inspect`"
+        ):
+            containers = network["Containers"].items()
+            elsewhere = {text(one["Name"]) for key, one in containers if key.startswith(NONE_HERE)}
+    except EngineError:
+        return []
+    here = {
+        c.name
+        for host in facts.hosts.values()
+        if isinstance(host.engine, Engine)
+        for c in host.engine.containers
+    }
+    left = sorted(container for container in elsewhere - here if not container.startswith(OURS))
+    if not left:
+        return []
+    return [
+        Refused(
+            f"containers on the overlay are on none of these hosts: {some(left)}",
+            hint="name all hosts of the overlay; `fab remove-host NAME --dead` takes out one that is gone "
+            "for good, `fab repair` removes what a crash has left",
+        )
+    ]

@@ -19,7 +19,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan
 
-from . import deploy, endpoints, gather, managers, nodes, occupied
+from . import deploy, endpoints, gather, managers, nodes, staying
 from .preflight import swarm_nodes
 
 if TYPE_CHECKING:
@@ -91,7 +91,7 @@ class SwarmBackend(Backend):
         return "" if fits_swarm(network) else SWARM_NAMES
 
     def network_users(self, facts: FleetFacts, network: str) -> list[Refused]:
-        return occupied.by_swarm(facts, network)
+        return staying.by_swarm(facts, network)
 
     def missing_network_hint(self, facts: FleetFacts) -> str:
         return "" if facts.swarm else "name a manager with -H, too: a worker lists only networks that it uses"

@@ -35,7 +35,7 @@ class SwarmChecks(Checks):
     def preflight(self) -> Added[Check]:
         from overweave.overlay.preflight import covered, path_quality
 
-        from .preflight import pool, swarm, swarm_nodes
+        from .preflight import swarm, swarm_nodes
 
         return {
             FIRST: (
@@ -47,11 +47,11 @@ class SwarmChecks(Checks):
                 swarm_nodes.availability,
                 path_quality.room_for_ipv6,
             ),
-            covered.gateway_bridges: (pool.pools,),
+            covered.gateway_bridges: (swarm.pools,),
         }
 
     def doctor(self) -> Added[DoctorCheck]:
-        from .doctor import capacity, ingress, swarm
+        from .doctor import networks, swarm
 
         return {
             FIRST: (
@@ -60,10 +60,10 @@ class SwarmChecks(Checks):
                 swarm.strayed,
                 swarm.nodes,
                 swarm.closed,
-                ingress.ingress,
+                networks.ingress,
                 swarm.certificates,
                 swarm.gossip,
-                capacity.addresses,
+                networks.addresses,
             )
         }
 
@@ -112,9 +112,9 @@ class SwarmChecks(Checks):
         return bool(host.before)
 
     def with_records(self, session: Session, live: Live) -> Live:
-        from .doctor import records
+        from .doctor import networks
 
-        return records.with_records(session, live)
+        return networks.with_records(session, live)
 
     def first_repair(
         self, session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Sequence[Step]

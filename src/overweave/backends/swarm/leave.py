@@ -33,7 +33,7 @@ from overweave.remote.steps import (
 
 from . import nodes as swarm_nodes
 from . import teardown as swarm_teardown
-from .succession import Succession, succession
+from .managers import Succession, succession
 
 NO_LEADER = "the swarm has no leader, so no host can be removed from it"
 

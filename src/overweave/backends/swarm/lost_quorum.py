@@ -22,9 +22,9 @@ from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.facts.swarm.nodes import REACHABLE, READY, Member, SwarmFacts
 from overweave.remote.steps import PassGate, Plan, Stage, Step, TakeOverSwarm, make_plan
 
+from .deploy import remove_node
 from .endpoints import manager_ports
 from .gather import gather_for_swarm
-from .phases import remove_node
 
 
 @dataclass(frozen=True)

@@ -1,9 +1,9 @@
-"""Managers of a swarm: which one to ask, and which ones wait for the unlock key. Pure."""
+"""A swarm's managers: choosing them, asking one, unlocking them, and replacing one that leaves. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from overweave.core.command import Secret
 from overweave.core.errors import Refused
@@ -12,15 +12,8 @@ from overweave.overlay.roles import default_servers, spread
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.swarm.nodes import LOCKED, SwarmFacts
-from overweave.remote.steps import (
-    Plan,
-    RenewUnlockKey,
-    Stage,
-    UnlockSwarm,
-    make_plan,
-    some,
-)
+from overweave.remote.facts.swarm.nodes import LOCKED, Node, SwarmFacts
+from overweave.remote.steps import ChangeRole, Plan, RenewUnlockKey, Stage, UnlockSwarm, make_plan, some
 
 WHY = "it was locked since its engine started"
 NOT_KEPT = "also name a manager that is not locked: only that one can give the key"
@@ -118,3 +111,50 @@ def mark_managers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
         chosen = chosen[:wanted] if fleet.swarm.managers else chosen
     chosen += spread(fleet.hosts, chosen, (wanted or 0) - len(chosen))
     return replace(fleet, hosts=tuple(replace(h, manager=h.name in chosen) for h in fleet.hosts))
+
+
+@dataclass(frozen=True)
+class Succession:
+    """The ``host`` that becomes a manager, and the id of its ``node``; "" for none. If one is needed and
+    there is none, ``cost`` says what the swarm loses."""
+
+    host: str = ""
+    node: str = ""
+    cost: str = ""
+
+
+def succession(facts: FleetFacts, leaving: Node | None, name: str) -> Succession:
+    """``name`` is the host of the node that is ``leaving``.
+
+    An even number of managers tolerates no more failures than one fewer, so it needs no successor. That also
+    keeps a run that was interrupted after the promotion from promoting a second worker.
+    """
+    if facts.swarm is None or leaving is None or not leaving.manager:
+        return Succession()
+    left = sum(bool(node.manager) for node in facts.swarm.nodes.values()) - 1
+    wanted = facts.fleet.swarm.managers
+    if left >= wanted if wanted else left % 2:
+        return Succession()
+    nodes = {other: node for other in facts.fleet.names if other != name and (node := facts.node(other))}
+    managers = [other for other, node in nodes.items() if node.manager]
+    workers = [
+        other
+        for other, node in nodes.items()
+        if not node.manager and node.ready and running_engine(facts, other)
+    ]
+    # One whose promotion has begun comes first, then one that the inventory wants.
+    preferred = [other for other in workers if nodes[other].role == "manager"]
+    preferred += [other for other in workers if facts.fleet.host(other).manager]
+    hosts = [host for host in facts.fleet.hosts if host.name in {*managers, *workers}]
+    if chosen := preferred or spread(hosts, managers, 1):
+        return Succession(chosen[0], nodes[chosen[0]].id)
+    fatal = (left + 1) // 2
+    return Succession(
+        cost=f"no worker can take its place: with {left} manager{'s' * (left != 1)}, the swarm has no leader "
+        f"as soon as {fatal} fail{'s' * (fatal == 1)}"
+    )
+
+
+def promoted(plan: Plan) -> list[str]:
+    """The hosts that a plan makes managers."""
+    return [step.name for step in plan.steps if isinstance(step, ChangeRole) and step.manager]

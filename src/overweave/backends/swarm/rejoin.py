@@ -40,9 +40,9 @@ from overweave.remote.steps import (
     some,
 )
 
+from .deploy import remove_node
 from .endpoints import control_addresses, manager_ports
 from .nodes import hosts_by_node
-from .phases import remove_node
 from .preflight import swarm_nodes
 from .strays import clones, describe_clone
 

@@ -29,10 +29,9 @@ from overweave.remote.steps import Plan, RemoveNode
 from . import leave as leave_swarm
 from . import lost_quorum, replace_address, staying, teardown
 from .deploy import start_engines
-from .managers import locked_managers
+from .managers import locked_managers, promoted
 from .nodes import foreign_nodes
 from .staying import joined_by_deployment
-from .succession import promoted
 
 MISSED_SECONDS = 30.0
 """How long a swarm's managers may take to miss a node: three heartbeats of 5 s, and 1 s (swarmkit)."""

@@ -17,7 +17,7 @@ from overweave.remote.facts.swarm.nodes import Member
 from overweave.remote.steps import ChangeRole, LeaveSwarm, Plan, RemoveNetwork, RemoveNode, Stage, Step
 
 from . import nodes as swarm_nodes
-from .phases import remove_node
+from .deploy import remove_node
 from .staying import joined_by_deployment, managers_from_before, staying
 
 WHY = "the deployment made it join"

@@ -9,17 +9,7 @@ from overweave.overlay.backend_checks import merged
 from overweave.overlay.layers import rank
 from overweave.remote.facts.live import Live
 
-from . import (
-    aliases,
-    endpoints,
-    engines,
-    forwarding,
-    leftovers,
-    standing,
-    stopped,
-    tunnel,
-    unplugged,
-)
+from . import aliases, containers, endpoints, engines, forwarding, leftovers, standing, tunnel
 from .fault import Fault
 from .places import Places, find
 
@@ -35,8 +25,8 @@ CHECKS: tuple[Check, ...] = (
     endpoints.gateways,
     endpoints.names,
     aliases.shared,
-    stopped.without_network,
-    unplugged.without_overlay,
+    containers.without_network,
+    containers.without_overlay,
     leftovers.devices,
     leftovers.namespaces,
     engines.booting,

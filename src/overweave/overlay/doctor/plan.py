@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 from typing import TypeVar
 
+from overweave.core.findings import Severity
 from overweave.overlay.addresses import ENGINE_PORT
 from overweave.overlay.backend import backend_of
 from overweave.overlay.network import users_containers
@@ -32,7 +33,7 @@ from overweave.remote.steps import (
 )
 
 from .endpoints import holding
-from .fault import Fault
+from .fault import Checkup, Fault
 from .places import find
 
 S = TypeVar("S")
@@ -192,3 +193,15 @@ def _restarts(live: Live, steps: Sequence[RestartEngine]) -> list[Stage]:
             Stage(f"gate of {step.host}", (gate,)),
         ]
     return stages
+
+
+def unfixable(checkup: Checkup, plan: Plan, gone: Collection[str] = ()) -> list[Fault]:
+    """``gone``: addresses of hosts that won't come back.
+
+    A host that has lost its node causes errors that have no remedy of their own. So a plan that brings it
+    back into the swarm counts as their repair, unless an engine is down.
+    """
+    errors = [fault for fault in checkup.faults if fault.finding.severity is Severity.ERROR]
+    if returning(plan):
+        return [fault for fault in errors if fault.finding.check == "engines.running" and not fault.remedies]
+    return [fault for fault in errors if not fault.remedies or steps_for_lost_hosts([fault]).keys() - {*gone}]

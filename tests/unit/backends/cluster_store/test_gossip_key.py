@@ -10,7 +10,7 @@ import pytest
 from tests.golden.site import CREDENTIALS, NOW, Site, inventory_of
 from tests.golden.test_plans import deployed, with_servers
 
-from overweave.backends.cluster_store.gossip_key import gossip_key, refuse_part
+from overweave.backends.cluster_store.rotation import gossip_key, refuse_part
 from overweave.core.errors import Refused
 from overweave.core.model import Batch
 from overweave.overlay.converge import ROUNDS

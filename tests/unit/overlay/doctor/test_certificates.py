@@ -9,7 +9,7 @@ import pytest
 from tests.golden.site import NOW
 from tests.unit.overlay.doctor.overlay import Overlay
 
-from overweave.backends.cluster_store.doctor.certificates import ending
+from overweave.backends.cluster_store.doctor.maintenance import ending
 from overweave.core.findings import Severity
 from overweave.overlay.doctor.places import find
 from overweave.remote.certificates import parse_certificate

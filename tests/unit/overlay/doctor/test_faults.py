@@ -28,7 +28,7 @@ from tests.unit.overlay.doctor.overlay import (
     vtep,
 )
 
-from overweave.backends.cluster_store.doctor.capacity import VALUE_LIMIT
+from overweave.backends.cluster_store.doctor.records import VALUE_LIMIT
 from overweave.overlay.doctor.places import doubtful
 from overweave.remote.facts.namespaces import Namespace
 from overweave.remote.facts.store import records as store_records

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from overweave.backends.swarm.doctor import ingress
+from overweave.backends.swarm.doctor import networks
 from overweave.overlay.doctor.places import find
 from overweave.remote.facts.engine import parse_network
 from overweave.remote.steps import RestartEngine
@@ -30,7 +30,7 @@ def faults(*listed, leader=True):
         for (name, host), networks in zip(live.facts.hosts.items(), listed, strict=True)
     }
     live = replace(live, facts=replace(live.facts, hosts=hosts))
-    return ingress.ingress(live, find(live))
+    return networks.ingress(live, find(live))
 
 
 def test_a_managers_own_instance_does_not_hide_that_the_swarm_has_none():

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 from tests.unit.overlay.doctor.swarmed import SwarmOverlay
 
+from overweave.overlay.doctor.containers import without_overlay
 from overweave.overlay.doctor.places import find
-from overweave.overlay.doctor.unplugged import without_overlay
 from overweave.remote.facts.engine import Container
 
 

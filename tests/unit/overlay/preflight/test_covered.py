@@ -9,7 +9,7 @@ import pytest
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import IN_A_SWARM, deployed
 
-from overweave.backends.swarm.preflight.pool import pools
+from overweave.backends.swarm.preflight.swarm import pools
 from overweave.overlay.preflight.covered import (
     by_bridges,
     by_overlays,

@@ -8,8 +8,12 @@ import pytest
 from tests.golden.test_plans import deployed
 from tests.unit.remote.facts.lost import NETWORK, hosts
 
-from overweave.backends.cluster_store.lost_records import data_are_gone, networks_are_gone, unrecorded_on
-from overweave.backends.cluster_store.preflight.store_records import records
+from overweave.backends.cluster_store.lost_records import (
+    data_are_gone,
+    networks_are_gone,
+    records,
+    unrecorded_on,
+)
 from overweave.core.errors import FleetError, Refused
 from overweave.overlay.plan import plan_deployment
 from overweave.remote.facts.attachments import Attachment

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from tests.golden.site import Site, inventory_of
 
-from overweave.backends.cluster_store.preflight.store_program import programs
+from overweave.backends.cluster_store.preflight.store import programs
 from overweave.core.findings import Severity
 
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
+from overweave.backends.cluster_store.deploy import start_store
 from overweave.backends.cluster_store.preflight import store
-from overweave.backends.cluster_store.start_store import start_store
 from overweave.core.findings import Finding, error, note, warning
 from overweave.overlay.addresses import ENGINE_PORT
 from overweave.remote.audit import stamp

@@ -1,11 +1,14 @@
-"""What doctor needs to know of the store's networks."""
+"""The store's records of networks: reading them, and how full their subnets and values are."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
+from overweave.core.findings import error, warning
 from overweave.core.parallel import each
-from overweave.overlay.doctor.places import doubtful
+from overweave.overlay.doctor.endpoints import FULL
+from overweave.overlay.doctor.fault import Fault
+from overweave.overlay.doctor.places import Places, doubtful
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live, inspect
@@ -30,3 +33,37 @@ def _read_records(session: Session, facts: FleetFacts) -> Records | None:
     if facts.store is None or not facts.store.leader:
         return None
     return store_records.parse_records(session.keys().tree(store_records.ROOT))
+
+
+VALUE_LIMIT = 512 * 1024
+"""The size of the largest value that Consul takes (``Value exceeds 524288 byte limit``)."""
+
+
+def addresses(live: Live, places: Places) -> list[Fault]:
+    faults = []
+    for pool in live.records.pools if live.records else ():
+        if pool.used > FULL * pool.mask.bits:
+            make = error if pool.used >= pool.mask.bits else warning
+            seen = f"{pool.used} of {pool.mask.bits} addresses of {pool.subnet} are in use"
+            matters = "a container that finds none does not start (moby#43052)"
+            fix = "remove containers that nobody needs, or recreate the network with a larger subnet"
+            faults.append(Fault(make("addresses.use", seen, matters=matters, fix=fix)))
+    return faults
+
+
+def values(live: Live, places: Places) -> list[Fault]:
+    faults = []
+    for key, size in live.records.sizes.items() if live.records else ():
+        if size > VALUE_LIMIT // 2:
+            seen = f"the value of {key} has {size} bytes, of {VALUE_LIMIT} that the store takes"
+            matters = "beyond that, no container can join or leave (classicswarm#1941)"
+            faults.append(Fault(warning("store.values", seen, matters=matters, fix="remove unused networks")))
+    return faults
+
+
+def unreadable(live: Live, places: Places) -> list[Fault]:
+    keys = live.records.unreadable if live.records else ()
+    return [
+        Fault(warning("store.values", f"the store's value of {key} can't be read, and was not checked"))
+        for key in keys[:10]
+    ]

@@ -16,8 +16,7 @@ from overweave.remote.facts.store.records import Endpoint
 from overweave.remote.facts.store.remembered import Joined, Remembered
 from overweave.remote.steps import KeyWrite, Plan, PutKeys, Stage, make_plan, some
 
-from .conflicts import conflicts, unnamed_engines
-from .overlays import AGAIN, Lost, find_overlay
+from .overlays import AGAIN, Lost, conflicts, find_overlay, unnamed_engines
 
 HELD = "containers use it, and the store would give it out again"
 MISSING = "containers use it, and the store has no record of it"

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
+from overweave.backends.cluster_store.deploy import start_store
 from overweave.backends.cluster_store.gather import gather_for_store
 from overweave.backends.cluster_store.lost_records import data_are_gone
 from overweave.backends.cluster_store.preflight import store
-from overweave.backends.cluster_store.start_store import start_store
 from overweave.core.errors import OverweaveError, Refused, refuse
 from overweave.core.findings import refusals
 from overweave.core.parallel import each

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from overweave.backends.cluster_store import backup_timer
+from overweave.backends.cluster_store.deploy import start_store
 from overweave.backends.cluster_store.preflight import store as store_checks
-from overweave.backends.cluster_store.start_store import start_store
 from overweave.core.findings import Finding, error, refusals, warning
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import Advertise, addresses

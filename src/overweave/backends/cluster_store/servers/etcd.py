@@ -144,9 +144,9 @@ def _add_stages(
         Stage(f"files of server {name}", (*write, *others), guarded=True),
         Stage(f"list with {name}", (add,)),
         Stage(f"server {name}", (*runs, wait), guarded=True),
-        *(
-            Stage(f"gate of server {name}", gate)
-            for gate in batches.health_gates(facts, advertise, [[name]], registered=False)
+        Stage(
+            f"gate of server {name}",
+            tuple(batches.health_gates(facts, advertise, [[name]], registered=False)),
         ),
     ]
 
@@ -173,7 +173,7 @@ def _engine_stages(facts: FleetFacts, advertise: Mapping[str, Advertise], standi
     for (name, steps), gate in zip(parts.items(), gates, strict=True):
         stages.append(Stage(f"engine of {name}", tuple(steps), guarded=True))
         if any(isinstance(step, RestartEngine) for step in steps):
-            stages.append(Stage(f"gate of {name}", gate))
+            stages.append(Stage(f"gate of {name}", (gate,)))
     return stages
 
 

@@ -1,18 +1,47 @@
-"""The subnets of a swarm's networks fill up."""
+"""A swarm's networks: their records, how full their subnets are, and the ingress network."""
 
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import replace
 from ipaddress import IPv4Network
 
+from overweave.backends.swarm.ingress import SECONDS, current, left_over
 from overweave.core.findings import error, warning
+from overweave.core.parallel import each
 from overweave.overlay.doctor.endpoints import FULL
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
+from overweave.overlay.restarts import restart
+from overweave.overlay.session import Session
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.parsing import ipv4
+from overweave.remote.facts.swarm import addresses as swarm_addresses
+from overweave.remote.facts.swarm import records as swarm_records
 from overweave.remote.facts.swarm.addresses import Assigned
+from overweave.remote.facts.swarm.records import Own
+
+
+def with_records(session: Session, live: Live) -> Live:
+    """Adds what the swarm's engines know."""
+
+    def of_host(name: str) -> Own:
+        host = live.facts.hosts[name]
+        return swarm_records.own(session.hosts[name].engine, host.engine, host.advertised)
+
+    running = [name for name, live_host in live.hosts.items() if live_host.attachments is not None]
+    by_host = each(running, of_host, cancel=session.cancel).all()
+    endpoints = tuple(endpoint for own in by_host.values() for endpoint in own.endpoints)
+    hosts = dict(live.hosts)
+    for name, own in by_host.items():
+        # These belong to no container, and are not stale.
+        engines_own = frozenset(endpoint.id for endpoint in own.endpoints)
+        hosts[name] = replace(hosts[name], inspected=engines_own, peers=own.peers)
+    manager = live.facts.manager(session.fleet.names)
+    assigned = swarm_addresses.assigned(session.hosts[manager].engine) if manager else {}
+    return replace(live, hosts=hosts, records=swarm_records.records(live.facts, endpoints), assigned=assigned)
+
 
 RESERVED = 3
 """No container gets these addresses of a subnet: its first, its last and the gateway's."""
@@ -48,3 +77,17 @@ def _filling(where: str, used: int, size: int) -> Fault:
     fix = "remove containers that nobody needs, or recreate the network with a larger subnet"
     make = error if full else warning
     return Fault(make("addresses.use", seen, matters=f"{matters} (moby#43052)", fix=fix))
+
+
+def ingress(live: Live, places: Places) -> list[Fault]:
+    faults = []
+    for finding in left_over(live.facts):
+        step = restart(finding.host, finding.seen, live.facts.hosts[finding.host].engine, same=True)
+        faults.append(Fault(finding, (step,), SECONDS))
+    if current(live.facts) == frozenset():
+        seen = "the swarm has no ingress network"
+        matters = "no service can publish a port, except with `--publish mode=host` (moby/moby#33420)"
+        fix = "`docker network create --driver overlay --ingress ingress` on a manager"
+        fix = f"`fab repair`, then {fix}" if faults else fix
+        faults.append(Fault(error("swarm.ingress", seen, matters=matters, fix=fix), moment=SECONDS))
+    return faults

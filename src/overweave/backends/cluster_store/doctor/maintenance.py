@@ -1,4 +1,4 @@
-"""Do hosts back the store up, and is the newest backup recent?"""
+"""Does the store have a recent backup, and do its certificates expire soon?"""
 
 from __future__ import annotations
 
@@ -6,24 +6,22 @@ from collections.abc import Iterator
 from datetime import timedelta
 
 from overweave.backends.cluster_store import backup_timer
-from overweave.core.findings import warning
+from overweave.core.findings import Finding, error, warning
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
-from overweave.remote.facts.docker_unit import Unit
+from overweave.remote.certificates import RENEW_DAYS, Issuer
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.store.backup_timer import SERVICE, UNIT, BackupUnit
 
-MATTERS = "no new backup is made"
+CA_DAYS = 365
 
 
 def scheduled(live: Live, places: Places) -> list[Fault]:
     """A warning for each host that runs a server of the store and makes no backups as it should."""
     return [
-        Fault(warning("store.backups", seen, matters=MATTERS, fix=fix, host=host))
+        Fault(warning("store.backups", seen, matters="no new backup is made", fix=fix, host=host))
         for host, host_facts in live.facts.hosts.items()
-        if backup_timer.is_wanted(live.fleet, host)
-        and host in live.carrying
-        and (isinstance(host_facts.unit, Unit) and host_facts.unit.drop_in)
+        if backup_timer.is_wanted(live.fleet, host) and host in live.carrying and host_facts.drop_in
         for seen, fix in _schedule_faults(host_facts.backup, live.fleet.store.backup.period)
     ]
 
@@ -57,3 +55,33 @@ def _duration(span: timedelta | int) -> str:
     if hours >= 48:
         return f"{hours // 24} days"
     return f"{hours} h" if hours else f"{seconds // 60} min"
+
+
+def ending(live: Live, places: Places) -> list[Fault]:
+    """An error for each certificate that has expired or can't be read, a warning for each that expires
+    soon."""
+    issuer = live.facts.issuer
+    return [Fault(finding) for finding in _certificate_findings(issuer)] if issuer else []
+
+
+def _certificate_findings(issuer: Issuer) -> Iterator[Finding]:
+    for host, file in issuer.files.items():
+        if file.expires is None:
+            make, seen = error, "its certificate file for the store has no valid certificate"
+        elif file.expires <= issuer.now:
+            make, seen = error, f"its certificate for the store expired on {file.expires:%Y-%m-%d}"
+        elif file.expires <= issuer.now + timedelta(days=RENEW_DAYS):
+            make, seen = warning, f"its certificate for the store expires on {file.expires:%Y-%m-%d}"
+        else:
+            continue
+        matters = "once it has expired, agents and engines that start can't reach the store"
+        fix = "`fab deploy-overlay` gives it a new one"
+        yield make("store.certificates", seen, matters=matters, fix=fix, host=host)
+    ends = issuer.authority.certificate.not_valid_after_utc
+    if ends <= issuer.now + timedelta(days=CA_DAYS):
+        yield warning(
+            "store.authority",
+            f"the CA that signs the store's certificates expires on {ends:%Y-%m-%d}",
+            matters="no certificate that it signs lasts longer",
+            fix="`fab rotate-certificates` makes a new one",
+        )
