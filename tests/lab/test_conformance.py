@@ -6,7 +6,7 @@ import pytest
 from tests.lab import drill
 from tests.lab.bed import GREEN, NOTHING_TO_DO, SLOT, bed_of, differences, fresh
 
-from overweave.backends.registry import MODULES
+from overweave.core import registry
 from overweave.core.model import AUTO
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1200)]
@@ -20,7 +20,7 @@ done
 """
 
 
-@pytest.mark.parametrize("backend", sorted(MODULES.keys() - {AUTO}))
+@pytest.mark.parametrize("backend", sorted(registry.built_in().keys() - {AUTO}))
 def test_the_life_of_an_overlay(backend, tmp_path):
     lab = fresh(f"c{SLOT}", hosts=3, subnet=f"10.94.{SLOT}.0/24", engines=[ENGINES[backend]])
     with bed_of(lab, tmp_path) as bed:

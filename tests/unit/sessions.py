@@ -15,6 +15,7 @@ from overweave.core.parallel import Cancel
 from overweave.inventory import load
 from overweave.overlay.session import IS_THERE, Session
 from overweave.remote.facts import engine_death
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.lock import FleetLock
 
 NETWORK = "kp3q8m0v2jt7"
@@ -92,7 +93,13 @@ class Fleet:
         readers = {host.name: Answering(host, self.engines[host.name]) for host in fleet.hosts}
         self.clock = FakeClock()
         return Session(
-            fleet, readers, Cancel(), self.clock, lambda *said: self.said.append(said), FleetLock(self.clock)
+            fleet,
+            FleetFacts(fleet, {}),
+            readers,
+            Cancel(),
+            self.clock,
+            lambda *said: self.said.append(said),
+            FleetLock(self.clock),
         )
 
     def host(self, name):

@@ -104,7 +104,7 @@ def test_third_parties_are_all_known():
     assert found <= set(EDGE)
 
 
-BETWEEN_BACKENDS = ("backends/registry", "backends/choice", "hosts/migrate/")
+BETWEEN_BACKENDS = ("backends/choice", "hosts/migrate/")
 """They choose a backend, or move a fleet from one to another."""
 WANTED = ("core/model", "inventory/")
 """The inventory has keys for each backend, and the wanted state has their values."""

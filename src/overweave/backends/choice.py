@@ -11,7 +11,8 @@ from dataclasses import dataclass, replace
 
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.findings import Finding
-from overweave.core.model import CONSUL, SWARM, TITLES, Fleet
+from overweave.core.model import CONSUL, ETCD, SWARM, TITLES, Fleet
+from overweave.core.protocols import Progress
 from overweave.overlay.preflight.engine_settings import forbidding_swarm
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
@@ -19,6 +20,15 @@ from overweave.remote.facts.host import HostFacts
 from .cluster_store import placement
 
 FIRST_WITH_ATTACHABLE = (1, 13)
+ANNOUNCED = {ETCD: "the overlay has a store in etcd", SWARM: "the overlay uses Docker's own swarm mode"}
+
+
+def with_choice(fleet: Fleet, hosts: Mapping[str, HostFacts], progress: Progress | None) -> Fleet:
+    """The fleet with the backend that ``auto`` stands for."""
+    name, why = choose_backend(fleet, hosts)
+    if progress and name in ANNOUNCED:
+        progress("", f"{ANNOUNCED[name]}: {why}")
+    return replace(fleet, backend=name)
 
 
 def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, str]:

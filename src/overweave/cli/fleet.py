@@ -10,8 +10,9 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+from overweave.core import registry
 from overweave.core.errors import InventoryError, UsageError
-from overweave.core.model import ALL_AT_ONCE, AUTO, CONSUL, ETCD, IMAGES, SWARM, Batch, Fleet, Host, Tunnel
+from overweave.core.model import ALL_AT_ONCE, IMAGES, Batch, Fleet, Host, Tunnel
 from overweave.inventory import build, decode, hosts_option, load, vagrant
 from overweave.inventory.fields import parse_subnet
 from overweave.inventory.load import Inventory
@@ -60,9 +61,9 @@ def fleet(
             raise UsageError(f"--subnet: {e}", hint="as in --subnet 10.211.0.0/16") from e
     if mtu:
         changes["mtu"] = hosts_option.parse_mtu(mtu)
-    if backend not in ("", AUTO, CONSUL, ETCD, SWARM):
-        hint = f"take {AUTO}, {CONSUL}, {ETCD} or {SWARM}"
-        raise UsageError(f"--backend: there is no '{backend}'", hint=hint)
+    if backend and not registry.find(backend):
+        *others, last = registry.installed()
+        raise UsageError(f"--backend: there is no '{backend}'", hint=f"take {', '.join(others)} or {last}")
     if backend in IMAGES and chosen.store.decided and chosen.store.kind != backend:
         raise UsageError(
             f"--backend is {backend}, and the inventory's store is one of {chosen.store.kind}",

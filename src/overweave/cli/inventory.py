@@ -55,7 +55,7 @@ def init(
             hint="name another file, add --replace, or take - to see what would be written",
         )
     with open_session(c, inventory, accept_new_host_keys=accept_new_host_keys) as session:
-        wanted = session.fleet
+        wanted = session.wanted
         if wanted.networks is not None:
             raise UsageError(
                 "the hosts come from an inventory that lists networks, which this would leave out",

@@ -8,15 +8,15 @@ from rich.text import Text
 
 from overweave.backends.cluster_store import rotation
 from overweave.backends.cluster_store.gather import gather_for_consul
-from overweave.backends.cluster_store.rotation import prepare, rotate
-from overweave.backends.swarm.rotate import certificates
 from overweave.cli.report import data
 from overweave.core.command import Secret
 from overweave.core.errors import Refused, UsageError
 from overweave.core.files import write_atomically
 from overweave.overlay import changes
+from overweave.overlay.backend import backend_of
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.place import refuse_without_network
+from overweave.overlay.rotate_certificates import deploy_new_ca
 from overweave.overlay.tunnel.keys import replace_keys
 from overweave.remote.apply.run import apply
 from overweave.remote.steps import Plan
@@ -85,11 +85,11 @@ def rotate_certificates(
         session = run.session
         facts = gather_facts(session)
         keys = replace_keys(facts)
-        if session.fleet.managers or keys:
+        if keys:
             # Begin nothing that could not be proven afterwards.
             refuse_without_network(session, facts)
-        if session.fleet.managers:
-            plan = Plan(keys.stages + certificates(facts).stages)
+        if new_ca := backend_of(facts.fleet).plan_new_ca(session, facts):
+            plan = Plan(keys.stages + new_ca.stages)
             if dry_run:
                 run.show_plan(plan)
                 return
@@ -97,12 +97,11 @@ def rotate_certificates(
             apply(plan, changes.world(session))
             matrix = changes.proven(session, gather_facts(session))
         else:
-            prepare(session, facts, tunnel=bool(keys))
             if dry_run:
                 show_plan(session, json, batch=batches, then=keys)
                 return
             ask = asking(session, yes=yes, stderr=run.files.on_stdout)
-            plan, matrix = rotate(session, batches, ask, tunnel=bool(keys))
+            plan, matrix = deploy_new_ca(session, batches, ask, tunnel=bool(keys))
         conclude(matrix, run.files, run.progress, changed=bool(plan), plan=data.plan(plan)["stages"])
 
 

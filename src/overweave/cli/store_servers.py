@@ -64,7 +64,7 @@ def store_add_server(
     Example: fab store-add-server host4 -H host1,host2,host3,host4
     """
     with start(c, "store-add-server", hosts, dry_run, yes, json) as run:
-        planned = plan_change(run.session, run.session.fleet, AddServers.listed(host))
+        planned = plan_change(run.session, run.session.wanted, AddServers.listed(host))
         _change_servers(run, planned, f"{host} gets a server of the store.")
 
 
@@ -94,7 +94,7 @@ def store_remove_server(
     """
     request = RemoveServer(dead=_names_and_addresses(c, hosts, host)) if dead else RemoveServer(host)
     with start(c, "store-remove-server", hosts, dry_run, yes, json, without=host if dead else "") as run:
-        planned = plan_change(run.session, run.session.fleet, request)
+        planned = plan_change(run.session, run.session.wanted, request)
         _change_servers(run, planned, f"{host} loses its server of the store.")
 
 
@@ -134,7 +134,7 @@ def store_replace_server(
         else ReplaceServer(host, by=by)
     )
     with start(c, "store-replace-server", hosts, dry_run, yes, json, without=host if dead else "") as run:
-        planned = plan_change(run.session, run.session.fleet, request)
+        planned = plan_change(run.session, run.session.wanted, request)
         _change_servers(run, planned, f"Another host gets the server of {host}.")
 
 
@@ -168,7 +168,7 @@ def store_upgrade(
         return path
 
     with start(c, "store-upgrade", hosts, dry_run, yes, json) as run:
-        planned = make_upgrade(run.session, run.session.fleet, image or run.session.fleet.store.image)
+        planned = make_upgrade(run.session, run.session.wanted, image or run.session.fleet.store.image)
         _change_servers(run, planned, "The store's servers restart one after the other.", keep)
 
 
@@ -195,7 +195,7 @@ def store_recover_quorum(
     Example: fab store-recover-quorum --from host1 -H host1,host4 --dry-run
     """
     with start(c, "store-recover-quorum", hosts, dry_run, yes, json) as run:
-        planned = make_recovery(run.session, run.session.fleet, from_)
+        planned = make_recovery(run.session, run.session.wanted, from_)
         _change_servers(
             run, planned, f"The server of {from_} continues alone. What only the others had is lost."
         )
@@ -210,7 +210,7 @@ def recover_quorum(
     with open_session(
         c, inventory, progress=progress, task="recover-lost-quorum", only_looks=dry_run
     ) as session:
-        wanted = session.fleet
+        wanted = session.wanted
         _, state = look_at(session)
         if not state.leader:
             planned = make_recovery(session, wanted, survivor)

@@ -124,7 +124,6 @@ def recover_swarm(
     with open_session(
         c, inventory, progress=progress, task="recover-lost-swarm", only_looks=dry_run
     ) as session:
-        fleet = lost_quorum.wanted(session.fleet)
         planned = lost_quorum.make_recovery(session, survivor)
         if planned.plan:
             plan = text.plan(planned.plan, session.fleet.names)
@@ -134,7 +133,7 @@ def recover_swarm(
             confirm(f"The engine of {survivor} continues as the only manager, and restarts.", yes=yes)
             apply(planned.plan, changes.world(session))
             lost_quorum.forget(session, planned.gone)
-        session.fleet = fleet
+        session.continue_with(lost_quorum.wanted(session.wanted))
         if dry_run:
             overlay.show_plan(session, None, batch=ALL_AT_ONCE)
             return

@@ -35,6 +35,8 @@ class Outage(Flag):
     """The others hold only between hosts whose packets it forwards."""
     SIZE = auto()
     """Large packets don't pass."""
+    MUTUAL = auto()
+    """The others are the fault of neither end, and hold for its peer as well."""
 
 
 @dataclass(frozen=True)

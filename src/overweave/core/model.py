@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from ipaddress import IPv4Network
@@ -324,6 +324,9 @@ class Fleet:
     @cached_property
     def names(self) -> tuple[str, ...]:
         return tuple(host.name for host in self.hosts)
+
+    def only(self, names: Container[str]) -> Fleet:
+        return replace(self, hosts=tuple(host for host in self.hosts if host.name in names))
 
     def host(self, name: str) -> Host:
         return self._by_name[name]

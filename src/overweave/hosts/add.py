@@ -15,9 +15,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import replace
 
 from overweave.overlay import changes, deploy
+from overweave.overlay.backend import backend_of
 from overweave.overlay.doctor import repair
 from overweave.overlay.session import Session
 from overweave.remote.steps import Plan
@@ -25,13 +25,12 @@ from overweave.remote.steps import Plan
 from .change import Before, Change
 
 
-def make_add(session: Session, names: Collection[str], removed: Collection[str] = ()) -> Plan:
-    """What adding these hosts would do. Raises `Refused` with everything that prevents it.
-    ``removed``: the ids of nodes that their swarm will have forgotten by then."""
+def make_add(session: Session, names: Collection[str], after: Plan | None = None) -> Plan:
+    """What adding these hosts would do, ``after`` the plan that forgets a dead host. Raises `Refused` with
+    everything that prevents it."""
     checked, facts = deploy.preflight(session)
-    if facts.swarm and removed:
-        nodes = {id_: node for id_, node in facts.swarm.nodes.items() if id_ not in removed}
-        facts = replace(facts, swarm=replace(facts.swarm, nodes=nodes))
+    if after:
+        facts = backend_of(facts.fleet).removal.facts_after(facts, after)
     return deploy.make_deployment(session, facts, checked=checked, about=names)
 
 

@@ -70,12 +70,7 @@ def until_gone(session: Session, plan: Plan, again: Callable[[], Plan], before: 
 def prove_others(session: Session, names: Sequence[str], change: Change) -> Change:
     """Add a proof of the hosts that stay, unless the network is missing or this state is already proven."""
     backend = backend_of(session.fleet)
-    hosts = (h for h in backend.removal.roles_after(session.fleet, change.plan).hosts if h.name in names)
-    rest = replace(
-        session,
-        fleet=replace(session.fleet, hosts=tuple(hosts)),
-        hosts={name: session.hosts[name] for name in names},
-    )
+    rest = session.with_fleet(backend.removal.roles_after(session.fleet, change.plan).only(names))
     facts = gather_facts(rest)
     if backend.plan_deploy(facts, ALL_AT_ONCE):
         session.progress("", "`fab deploy-overlay` has work on the other hosts: see `fab plan-overlay`")

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from overweave.core.errors import Refused, refuse
 from overweave.core.findings import refusals
-from overweave.core.model import Batch
+from overweave.core.model import Batch, Fleet
 from overweave.overlay import changes
 from overweave.overlay.addresses import underlay_addresses
 from overweave.overlay.backend import backend_of
@@ -84,10 +84,11 @@ def leave_tunnel(session: Session, facts: FleetFacts, batch: Batch, before: Befo
     network = session.fleet.network
     if network.mtu and (mtu := _mtu_in_use(facts)) and mtu != network.mtu:
         session.progress("", f"the network keeps its size: write `mtu: {mtu}` into the inventory afterwards")
-        session.fleet = replace(session.fleet, network=replace(network, mtu=mtu))
+        session = session.with_fleet(replace(session.fleet, network=replace(network, mtu=mtu)))
     stages: list[Stage] = []
     for name in known_inside(facts):
-        plan, matrix = _give_own_address(session, name, before)
+        session = session.with_fleet(_keeping_address(session.fleet, name))
+        plan, matrix = backend_of(session.fleet).removal.readdress(session, name, before)
         stages += plan.stages
         if matrix.failed:
             return Plan(tuple(stages)), matrix
@@ -96,7 +97,7 @@ def leave_tunnel(session: Session, facts: FleetFacts, batch: Batch, before: Befo
     for plan in filter(None, (move_out(facts, batch), remove(facts, facts.fleet.names))):
         apply(plan, changes.world(session))
         stages += plan.stages
-    session.fleet = replace(session.fleet, tunnel=None)
+    session = session.with_fleet(replace(session.fleet, tunnel=None))
     return Plan(tuple(stages)), changes.proven(session, gather_facts(session))
 
 
@@ -105,8 +106,6 @@ def _mtu_in_use(facts: FleetFacts) -> int:
     return underlay_mtu(network) if network else 0
 
 
-def _give_own_address(session: Session, name: str, before: Before) -> tuple[Plan, Matrix]:
-    fleet = session.fleet
+def _keeping_address(fleet: Fleet, name: str) -> Fleet:
     assert fleet.tunnel is not None
-    session.fleet = replace(fleet, tunnel=replace(fleet.tunnel, keeping=fleet.tunnel.keeping | {name}))
-    return backend_of(fleet).removal.readdress(session, name, before)
+    return replace(fleet, tunnel=replace(fleet.tunnel, keeping=fleet.tunnel.keeping | {name}))

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
+from overweave.overlay.backend import backend_of
 from overweave.overlay.session import Session
-from overweave.remote.steps import ChangeRole, Plan, RemoveNode
+from overweave.remote.steps import Plan
 
 from .add import add, make_add
 from .change import Before, Change, until_gone
@@ -16,14 +15,8 @@ def make_replace(session: Session, name: str, *, address: str = "") -> tuple[Pla
     """What removing the old machine's traces would do, what adding the new machine would do, and the old
     machine's address. Raises `Refused` with everything that prevents either."""
     gone, address = make_forget(session, name, session.fleet.host(name), address=address)
-    if any(isinstance(step, ChangeRole) for step in gone.steps) and not session.fleet.swarm.managers:
-        # The old machine was a manager, and the swarm would have one too few.
-        hosts = tuple(
-            replace(host, manager=host.manager or host.name == name) for host in session.fleet.hosts
-        )
-        session.fleet = replace(session.fleet, hosts=hosts)
-    removed = [step.node for step in gone.steps if isinstance(step, RemoveNode)]
-    return gone, make_add(session, (name,), removed), address
+    session.continue_with(backend_of(session.fleet).removal.with_successor(session.fleet, name, gone))
+    return gone, make_add(session, (name,), after=gone), address
 
 
 def swap(session: Session, name: str, before: Before, *, address: str = "") -> Change:

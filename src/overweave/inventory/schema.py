@@ -7,10 +7,11 @@ import re
 from ipaddress import AddressValueError, IPv4Address, IPv4Network
 from typing import Annotated, Any, Literal
 
-from pydantic import BaseModel, BeforeValidator, Field, ValidationError
+from pydantic import BaseModel, BeforeValidator, Field, ValidationError, WithJsonSchema
 
+from overweave.core import registry
 from overweave.core.errors import InventoryError
-from overweave.core.model import NO_JUMP, Images, Network, Schedule, Store, Swarm, Tunnel
+from overweave.core.model import AUTO, NO_JUMP, Images, Network, Schedule, Store, Swarm, Tunnel
 from overweave.core.printable import one_line
 
 from .fields import (
@@ -140,6 +141,18 @@ def parse_hosts(value: object) -> object:
     return hosts
 
 
+def parse_backend(value: object) -> object:
+    """Raises `ValueError` unless a backend of this name is installed."""
+    word = read_choice(value)
+    if not (isinstance(word, str) and registry.find(word)):
+        *others, last = map(repr, registry.installed())
+        raise ValueError(f"input should be {', '.join(others)} or {last}, not {one_line(repr(word), 100)}")
+    return word
+
+
+_Backend = Annotated[
+    str, BeforeValidator(parse_backend), WithJsonSchema({"enum": [*registry.built_in()], "type": "string"})
+]
 _Image = Annotated[str, Field(pattern=IMAGE), BeforeValidator(read_word)]
 _Port = Annotated[Number, Field(ge=1, le=65535)]
 _Paths = Annotated[list[Text], BeforeValidator(lambda v: v if isinstance(v, list) else [v], str | list[str])]
@@ -216,7 +229,7 @@ class GivenInventory(Model):
     ssh: GivenSsh = GivenSsh()
     hosts: Annotated[dict[HostName, GivenHost | None], Field(min_length=1), BeforeValidator(parse_hosts)]
     groups: dict[Name, list[HostName]] = {}
-    backend: Annotated[Literal["auto", "consul", "etcd", "swarm"], Choice] = "auto"
+    backend: _Backend = AUTO
     network: GivenOverlay = GivenOverlay()
     store: GivenStore = GivenStore()
     swarm: GivenSwarm = GivenSwarm()

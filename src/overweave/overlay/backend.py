@@ -7,32 +7,35 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping
-from importlib import import_module
+from functools import cache, cached_property
 from ipaddress import IPv4Network
+from pkgutil import resolve_name
 from typing import TYPE_CHECKING
 
+from overweave.core import registry
 from overweave.core.errors import Refused
-from overweave.core.model import VXLAN_PORT, Batch, Fleet
+from overweave.core.model import AUTO, VXLAN_PORT, Batch, Fleet
 from overweave.core.protocols import Progress
+from overweave.core.store_protocols import KeyValue
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan
 
+from .backend_checks import Checks
+from .backend_status import Status
 from .proof.again import SETTLE_SECONDS
 
 if TYPE_CHECKING:
     from .addresses import Advertise
-    from .backend_checks import Checks
     from .backend_removal import Removal
-    from .backend_status import Status
     from .session import Session
 
-REGISTRY = "overweave.backends.registry"
+CHOICE = "overweave.backends.choice:with_choice"
 """Imported by its name: the backends build on this package."""
 
 
 class Backend(ABC):
-    noun: str
+    noun = "cluster"
     """What messages call its control plane."""
     scope: str
     """The scope that engines show for its networks."""
@@ -47,15 +50,18 @@ class Backend(ABC):
     settle_seconds = SETTLE_SECONDS
     """How long engines may take to learn of each other's containers after a change."""
 
+    instead_of_store = "`fab status` shows its state"
+    """The hint for a task that needs a key-value store."""
+
     # The parts that most runs don't need, and so don't import.
 
-    @property
-    @abstractmethod
-    def checks(self) -> Checks: ...
+    @cached_property
+    def checks(self) -> Checks:
+        return Checks()
 
-    @property
-    @abstractmethod
-    def status(self) -> Status: ...
+    @cached_property
+    def status(self) -> Status:
+        return Status()
 
     @property
     @abstractmethod
@@ -146,6 +152,14 @@ class Backend(ABC):
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
         """What is missing; empty if nothing is. Pure."""
 
+    def plan_new_ca(self, session: Session, facts: FleetFacts) -> Plan | None:
+        """The plan that replaces the CA and all certificates; None if the session's next deployment does."""
+        raise Refused(f"this {self.noun} has no certificates to replace")
+
+    def store(self, session: Session, at: str = "") -> KeyValue | None:
+        """The key-value store that its steps write to, reached through the host ``at``, or through any."""
+        return None
+
     def gossip_to_join(self, facts: FleetFacts) -> dict[str, str]:
         """The hosts' gossip addresses, if an engine does not rejoin by itself after a restart."""
         return {}
@@ -163,11 +177,22 @@ class Backend(ABC):
 
 
 def backend_of(fleet: Fleet) -> Backend:
-    backend: Backend = import_module(REGISTRY).named(fleet.backend)
+    return _load(fleet.backend)
+
+
+@cache
+def _load(name: str) -> Backend:
+    backend: Backend = resolve_name(registry.find(name))
     return backend
 
 
 def with_backend(fleet: Fleet, hosts: Mapping[str, HostFacts], progress: Progress | None = None) -> Fleet:
     """The fleet with the backend that ``auto`` stands for, and with its hosts' roles."""
-    chosen: Fleet = import_module(REGISTRY).chosen(fleet, hosts, progress)
-    return backend_of(chosen).assign_roles(chosen, hosts)
+    if fleet.backend == AUTO:
+        fleet = resolve_name(CHOICE)(fleet, hosts, progress)
+    return backend_of(fleet).assign_roles(fleet, hosts)
+
+
+def no_store(fleet: Fleet) -> Refused:
+    backend = backend_of(fleet)
+    return Refused(f"these hosts are in a {backend.noun}, which has no store", hint=backend.instead_of_store)

@@ -54,6 +54,14 @@ class Removal(ABC):
         """The fleet with the roles that hosts have taken over by one of these plans."""
         return fleet
 
+    def facts_after(self, facts: FleetFacts, plan: Plan) -> FleetFacts:
+        """The facts without what a plan of `plan_forget` removes, as far as a deployment would notice."""
+        return facts
+
+    def with_successor(self, fleet: Fleet, name: str, plan: Plan) -> Fleet:
+        """The fleet in which a new machine has the role of the one of its name that the plan forgets."""
+        return fleet
+
     def prepare_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
         """What has to happen before a teardown can be planned."""
         return Plan()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
 from dataclasses import dataclass
 
 from overweave.remote.facts.fleet import FleetFacts
@@ -31,15 +30,24 @@ class Words:
     gossip: bool = False
 
 
-class Status(ABC):
+class Status:
+    """The defaults know only which engines take part."""
+
     words = Words()
+    in_swarm = False
+    """The value of this field of the JSON report."""
 
-    @abstractmethod
-    def hosts(self, facts: FleetFacts) -> dict[str, Membership]: ...
+    def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
+        from .backend import backend_of
 
-    @abstractmethod
+        members = {name for name, host in facts.hosts.items() if backend_of(facts.fleet).carries(host)}
+        outside = Membership(False, 0, down="the engine is not part of the overlay")
+        return {n: Membership(True, len(members) - 1) if n in members else outside for n in facts.fleet.names}
+
     def summary(self, facts: FleetFacts) -> str:
         """The control plane, in a line."""
+        members = self.hosts(facts).values()
+        return f"{sum(member.registered for member in members)} of {len(members)} engines take part"
 
     def down(self, facts: FleetFacts) -> str:
         """What is wrong with the control plane as a whole; "" for nothing."""

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import NoReturn, cast
 
 from overweave.core.errors import OverweaveError
+from overweave.core.model import Fleet
+from overweave.core.store_protocols import KeyValue
 from overweave.overlay.doctor import repair
 from overweave.overlay.proof.again import (
     prove_until_settled,
@@ -15,10 +19,18 @@ from overweave.overlay.proof.run import prove
 from overweave.remote.apply.world import World
 from overweave.remote.facts.fleet import FleetFacts
 
-from .backend import backend_of
+from .backend import backend_of, no_store
 from .gather import gather_facts
 from .session import Session
 from .tunnel.move import unrouted
+
+
+@dataclass(frozen=True)
+class _NoStore:
+    fleet: Fleet
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise no_store(self.fleet)
 
 
 def world(session: Session) -> World:
@@ -38,16 +50,19 @@ def world(session: Session) -> World:
         if matrix.failed and not matrix.red:
             raise OverweaveError(f"the proof is red: {matrix.summary}", hint="see `fab validate-overlay`")
 
+    def store(at: str = "") -> KeyValue:
+        return backend_of(session.fleet).store(session, at) or cast(KeyValue, _NoStore(session.fleet))
+
     return World(
         session.hosts,
-        session.keys(),
+        store(),
         session.clock,
         session.cancel,
         session.progress,
         audit=session.audit,
         lock=session.lock.check,
         prove=prove_pairs_of,
-        agent=session.keys,
+        agent=store,
         logs=session.fleet.store.logs,
         unstarted=session.unstarted,
         record=session.record,

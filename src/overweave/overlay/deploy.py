@@ -75,7 +75,7 @@ def deploy(
             raise
         done.steps += applied.steps
         done.islands = done.islands or applied.islands
-        session.fleet = backend_of(session.fleet).roles_after(session.fleet, plan)
+        session.continue_with(backend_of(session.fleet).roles_after(session.fleet, plan))
 
     def plan_again() -> Plan:
         nonlocal facts

@@ -34,14 +34,11 @@ T = TypeVar("T")
 
 
 def gather_facts(session: Session) -> FleetFacts:
-    """All facts: of the hosts, and of the store or the swarm that they share.
-
-    Also updates the session with what the hosts say about the store or the swarm.
-    """
+    """The facts of the hosts and of their control plane. The session remembers them."""
     session.progress("", "gathering facts")
     hosts = _gather_hosts(session)
-    session.fleet = settle_tunnel(with_backend(session.fleet, hosts, session.progress), hosts)
-    return backend_of(session.fleet).gather(session, hosts)
+    session.continue_with(settle_tunnel(with_backend(session.fleet, hosts, session.progress), hosts))
+    return session.remember(backend_of(session.fleet).gather(session, hosts))
 
 
 def await_engines(session: Session, seconds: float) -> bool:

@@ -48,7 +48,7 @@ BREAKS = {
     "tunnel.firewall": Outage.PATH | OVERLAY,
     **dict.fromkeys(("firewall.relay", "tunnel.relay"), Outage.RELAY | Outage.PATH | OVERLAY),
     "tunnel.down": Outage.PATH | OVERLAY,
-    "tunnel.handshake": Outage.PATH | OVERLAY,
+    "tunnel.handshake": Outage.MUTUAL | Outage.PATH | OVERLAY,
     "tunnel.peer": Outage.PATH | OVERLAY,
     "tunnel.routes": Outage.PATH | OVERLAY,
     "tunnel.mtu": Outage.SIZE,
@@ -119,8 +119,7 @@ def cause_of(
             continue
         if own in hosts and (not others or len(hosts) == 1 or {*hosts, *between}.intersection(others)):
             return cause
-        # A dead path is the fault of neither end, so it also explains what only the other end shows.
-        if len(hosts) == 1 and hosts[0] in others and cause.check == "tunnel.handshake":
+        if len(hosts) == 1 and hosts[0] in others and Outage.MUTUAL in breaks(cause):
             return cause
     return None
 

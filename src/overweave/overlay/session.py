@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
@@ -15,20 +15,15 @@ from overweave.core.errors import (
     EngineSilent,
     Interrupted,
     OverweaveError,
-    Refused,
 )
 from overweave.core.model import Fleet
 from overweave.core.not_asked import NotAsked, all_needed, unanswered, unreached
 from overweave.core.parallel import Cancel, each
-from overweave.core.protocols import Progress, Recorder, Stream, unrecorded
-from overweave.core.store_protocols import ClusterStore, EtcdStore, KeyValue
+from overweave.core.protocols import Progress, Recorder, unrecorded
 from overweave.core.waiting import SystemClock
 from overweave.remote.audit import Audit, Run, Silent
-from overweave.remote.certificates import Authority, Issuer
-from overweave.remote.clients import etcd as etcd_http
 from overweave.remote.clients.engine import EngineApi
-from overweave.remote.clients.tls import TlsStream
-from overweave.remote.facts.credentials import Credentials
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.lock import FleetLock, hold
 from overweave.remote.ssh.host import SshHost
 from overweave.remote.ssh.jump_hosts import JumpHosts
@@ -39,30 +34,50 @@ IS_THERE = query("true")
 
 @dataclass
 class Session:
-    """Open connections to all hosts of a fleet, and what `look` has learnt from them.
+    """Open connections to all hosts of a fleet. Only its own methods change it.
 
-    `look` marks the hosts of the store, or the managers, in ``fleet``. It sets ``running_on`` to a host on
-    which the store runs, ``credentials`` to those that the hosts have or will get, and ``issuer`` to the
-    issuer of their certificates. ``taking_over``: the authority that replaces the current one. ``not_asked``:
-    the hosts that don't answer, and are left out of ``fleet`` and ``hosts``; None if all hosts are needed.
-    ``hanging``: those of them that ssh still reaches. ``unstarted``: see `World`.
+    - ``wanted``: the fleet as the inventory and the options give it. It never changes.
+    - ``found``: the latest facts. Their fleet has what the inventory left open: the backend, the roles and
+      the tunnel's range. The next gathering starts from it, so a run keeps its choices.
+    - ``not_asked``: the hosts that don't answer, and are left out of `fleet` and ``hosts``; None if all hosts
+      are needed. ``hanging``: those of them that ssh still reaches.
+    - ``unstarted``: errors about containers that did not start again after their engine restarted.
     """
 
-    fleet: Fleet
+    wanted: Fleet
+    found: FleetFacts
     hosts: Mapping[str, SshHost]
     cancel: Cancel
     clock: SystemClock
     progress: Progress
     lock: FleetLock
-    running_on: str = ""
-    credentials: Credentials | None = None
-    issuer: Issuer | None = None
-    taking_over: Authority | None = None
     unstarted: list[OverweaveError] = field(default_factory=list)
     audit: Audit = field(default_factory=Silent)
     record: Recorder = unrecorded
     not_asked: NotAsked | None = None
-    hanging: dict[str, SshHost] = field(default_factory=dict)
+    hanging: Mapping[str, SshHost] = field(default_factory=dict)
+
+    @property
+    def fleet(self) -> Fleet:
+        return self.found.fleet
+
+    @fleet.setter
+    def fleet(self, fleet: Fleet) -> None:
+        """Runbooks of 0.1.0 assign it."""
+        self.continue_with(fleet)
+
+    def remember(self, facts: FleetFacts) -> FleetFacts:
+        self.found = facts
+        return facts
+
+    def continue_with(self, fleet: Fleet) -> None:
+        """The rest of the run works towards this fleet."""
+        self.found = self.found.with_fleet(fleet)
+
+    def with_fleet(self, fleet: Fleet) -> Session:
+        """A second session on the same connections, for other settings or for some of the hosts."""
+        reached = {**self.hosts, **self.hanging}
+        return replace(self, found=self.found.with_fleet(fleet), hosts={n: reached[n] for n in fleet.names})
 
     def look(self, work: Callable[[], T]) -> T:
         """The result of work that only looks. If hosts stop answering meanwhile, it is repeated without them,
@@ -85,9 +100,20 @@ class Session:
         assert self.not_asked is not None
         addresses = {h.name: (h.access.address, h.advertise) for h in self.fleet.hosts if h.name in errors}
         self.not_asked = self.not_asked.without(errors, addresses)
-        self.hanging |= {name: self.hosts[name] for name, e in errors.items() if isinstance(e, EngineSilent)}
+        hanging = {name: self.hosts[name] for name, e in errors.items() if isinstance(e, EngineSilent)}
+        self.hanging = {**self.hanging, **hanging}
         self.hosts = {name: host for name, host in self.hosts.items() if name not in errors}
-        self.fleet = replace(self.fleet, hosts=tuple(h for h in self.fleet.hosts if h.name not in errors))
+        self.continue_with(self.fleet.only(self.hosts))
+
+    def explain(self, errors: Mapping[str, OverweaveError]) -> None:
+        """Give better reasons for hosts that are left out."""
+        if self.not_asked:
+            self.not_asked = replace(self.not_asked, errors={**self.not_asked.errors, **errors})
+
+    def miss_servers(self, addresses: Collection[str]) -> None:
+        """Record that no host that answers has these addresses of the control plane's servers."""
+        if self.not_asked:
+            self.not_asked = self.not_asked.with_store(addresses)
 
     def _lost(self, error: OverweaveError) -> dict[str, OverweaveError]:
         """Hosts that an error names as silent, and hosts that don't answer now. One of these may run a store
@@ -124,54 +150,6 @@ class Session:
             self.clock.pause(1)
             for host in self.hosts.values():
                 host.check()
-
-    @property
-    def serving(self) -> str:
-        """A host that runs the store, or will run it."""
-        return self.running_on or self.fleet.store_host.name
-
-    def keys(self, at: str = "") -> KeyValue:
-        """The store, of either kind, as `store` and `etcd` reach it."""
-        return self.etcd(at) if self.fleet.store.in_etcd else self.store(at)
-
-    def etcd(self, at: str = "", server: str = "") -> EtcdStore:
-        """A store in etcd, reached through a host that runs a server of it: ``at``, or any. ``server``: the
-        address of another server, reached from that host."""
-        host = self.hosts[at or self.serving]
-
-        def reach() -> Stream:
-            assert self.issuer is not None
-            stream = host.stream(server or "127.0.0.1", self.fleet.store.port)
-            return TlsStream(stream, self.issuer.operator(), seconds=etcd_http.SECONDS)
-
-        where = f"etcd {f'at {server}, from' if server else 'on'} {host.host.name}"
-        return etcd_http.EtcdHttp(reach, where, self.record, self.fleet.store.logs)
-
-    def store(self, at: str = "") -> ClusterStore:
-        """A store in Consul, reached through a host that runs it: ``at``, or any. An external store is
-        reached from that host. Raises `Refused` if the store is in etcd."""
-        # Here, and not above: a look at a swarm need not wait for py-consul.
-        from overweave.remote.clients.consul import ConsulHttp
-
-        if self.fleet.store.in_etcd:
-            raise _no_consul()
-        host = self.hosts[at or self.serving]
-        store = self.fleet.store
-        where = f"at {store.place}, from" if store.external else "on"
-
-        def reach() -> Stream:
-            if not self.fleet.has_store:
-                raise no_store()
-            return host.stream(store.external or "127.0.0.1", store.port)
-
-        return ConsulHttp(
-            reach,
-            f"Consul {where} {host.host.name}",
-            self.record,
-            # A lambda, because the first look may find the credentials only later.
-            lambda: self.credentials.best if self.credentials else None,
-            store.logs,
-        )
 
 
 def _silent(host: str, what: str) -> None:
@@ -213,9 +191,18 @@ def connect(
         outcome = each(fleet.names, open_one, cancel=cancel, ending_seconds=0)
         clock = SystemClock(cancel)
         hosts = {name: ssh_hosts[name] for name in fleet.names if name in ssh_hosts}
-        session = Session(fleet, hosts, cancel, clock, progress, FleetLock(clock), record=record)
+        session = Session(
+            fleet,
+            FleetFacts(fleet, {}),
+            hosts,
+            cancel,
+            clock,
+            progress,
+            FleetLock(clock),
+            record=record,
+            not_asked=NotAsked(fleet.names) if goes_on else None,
+        )
         if goes_on:
-            session.not_asked = NotAsked(fleet.names)
             session.leave_out(unreached(outcome))
         else:
             all_needed(outcome)
@@ -224,25 +211,3 @@ def connect(
         # In parallel, because each takes up to 0.1 s: paramiko's threads check that often if they should end.
         each(ssh_hosts, lambda name: ssh_hosts[name].close(), cancel=cancel)
         jump_hosts.close()
-
-
-def refuse_without_consul(fleet: Fleet) -> None:
-    """Raises `Refused` if `look` has found a fleet without a store in Consul."""
-    if not fleet.has_store:
-        raise no_store()
-    if fleet.store.in_etcd:
-        raise _no_consul()
-
-
-def _no_consul() -> Refused:
-    return Refused(
-        "these hosts have their store in etcd, and this task needs one in Consul",
-        hint="run `fab store-status` or `fab doctor`; docs/cluster-store/etcd.md lists the tasks for etcd",
-    )
-
-
-def no_store() -> Refused:
-    return Refused(
-        "these hosts are in a swarm, which has no store",
-        hint="`fab status` shows its managers; each of them has the swarm's state",
-    )

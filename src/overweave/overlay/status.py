@@ -51,6 +51,7 @@ class State:
     led_elsewhere: bool = False
     user_space: tuple[str, ...] = ()
     """Hosts whose tunnel runs in wireguard-go."""
+    in_swarm: bool = False
 
     @property
     def healthy(self) -> bool:
@@ -79,6 +80,7 @@ def summarize(facts: FleetFacts) -> State:
         deployed=outage.is_deployed(facts),
         led_elsewhere=status.is_led_elsewhere(facts),
         user_space=tuple(name for name, host in facts.hosts.items() if is_up(host) and in_user_space(host)),
+        in_swarm=status.in_swarm,
     )
 
 

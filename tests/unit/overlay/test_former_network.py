@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
-from tests.contract.fakes import FakeClock, FakeEngine, FakeHost, FakeStore
+from tests.contract.fakes import FakeClock, FakeEngine, FakeHost
 from tests.golden.site import inventory_of
 from tests.golden.test_plans import deployed
 
@@ -14,7 +12,9 @@ from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel
 from overweave.overlay.former_network import bring_back_anchors
 from overweave.overlay.plan import plan_deployment
-from overweave.remote.audit import Silent
+from overweave.overlay.session import Session
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.lock import FleetLock
 from overweave.remote.steps import RemoveNetwork
 
 FORMER = ["overlay", "global", ["10.99.0.0/16"], {}]
@@ -35,18 +35,8 @@ def session(tmp_path, plan):
     for host in hosts.values():
         host.engine = FakeEngine(registry=["busybox:1.36"])
         host.engine.pull_image("busybox:1.36")
-    return SimpleNamespace(
-        fleet=fleet,
-        hosts=hosts,
-        cancel=Cancel(),
-        clock=FakeClock(),
-        progress=lambda host, what: None,
-        audit=Silent(),
-        lock=SimpleNamespace(check=lambda host: None),
-        keys=lambda at="": FakeStore(),
-        unstarted=[],
-        record=lambda record: None,
-    )
+    clock = FakeClock()
+    return Session(fleet, FleetFacts(fleet, {}), hosts, Cancel(), clock, lambda *_: None, FleetLock(clock))
 
 
 def failed(session, plan):

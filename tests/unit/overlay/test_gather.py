@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 from tests.unit.sessions import Fleet
 
+from overweave.backends.cluster_store.connection import consul_client
 from overweave.backends.cluster_store.gather import gather_for_consul, gather_for_store
 from overweave.core.errors import EngineError, Refused
+from overweave.overlay.changes import world
 from overweave.overlay.gather import SETTLING_SECONDS, gather_facts
 
 NO_STORE = (
@@ -39,7 +41,15 @@ def test_hosts_that_are_found_in_a_swarm_have_no_store_either():
 
 def test_whoever_asks_a_swarms_session_for_a_key_is_told_the_same():
     session = Fleet(2, **SWARM).begin().session()
-    assert refused(session.store().keys, "docker/") == NO_STORE
+    assert refused(lambda: world(session).store.keys("docker/")) == NO_STORE
+
+
+def test_what_is_found_leaves_the_wanted_fleet_as_it_was():
+    session = Fleet(3).begin(managers=3).session()
+    facts = gather_facts(session)
+    assert (facts.fleet.backend, facts.fleet.managers) == ("swarm", ("host1", "host2", "host3"))
+    assert session.found is facts
+    assert session.wanted == Fleet(3).session().fleet
 
 
 def test_hosts_in_no_swarm_may_have_a_store():
@@ -60,10 +70,10 @@ def test_what_works_on_consul_is_refused_where_the_store_is_in_etcd():
     )
     session = Fleet(2, store={"kind": "etcd"}).session()
     assert refused(gather_for_consul, session) == message
-    assert refused(session.store) == message
+    assert refused(consul_client, session) == message
     assert gather_for_store(session).store is None
     assert refused(gather_for_consul, Fleet(2, **SWARM).session()) == NO_STORE
-    assert (session.fleet.agents, session.credentials) == (("host1",), None)
+    assert (session.fleet.agents, session.found.credentials) == (("host1",), None)
 
 
 def test_a_swarm_is_seen_as_its_manager_sees_it():

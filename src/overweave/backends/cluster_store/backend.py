@@ -11,14 +11,17 @@ from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE
 from overweave.core.engine_versions import version as version_of
 from overweave.core.errors import Refused, refuse
 from overweave.core.model import IMAGES, Batch, Fleet
+from overweave.core.store_protocols import KeyValue
 from overweave.overlay.addresses import addresses
 from overweave.overlay.backend import Backend
 from overweave.overlay.session import Session
+from overweave.remote import certificates
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan
 
 from . import deploy, gather, placement
+from .connection import refuse_without_consul, store_client
 
 if TYPE_CHECKING:
     from overweave.overlay.backend_checks import Checks
@@ -85,6 +88,18 @@ class ClusterStoreBackend(Backend):
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
         return deploy.deployment(facts, batch=batch)
 
+    def plan_new_ca(self, session: Session, facts: FleetFacts) -> None:
+        from .rotation import refuse_part
+
+        if session.fleet.tunnel and session.fleet.store.in_etcd:
+            session.progress("", "`fab rotate-tunnel-keys` replaces the keys of the tunnel alone")
+        refuse_without_consul(session.fleet)
+        refuse_part(facts)
+        session.remember(replace(facts, next_ca=certificates.new_authority(certificates.now())))
+
+    def store(self, session: Session, at: str = "") -> KeyValue:
+        return store_client(session, at)
+
     def gossip_to_join(self, facts: FleetFacts) -> dict[str, str]:
         advertise, refused = addresses(facts)
         refuse(refused)
@@ -92,13 +107,13 @@ class ClusterStoreBackend(Backend):
 
     def write_proof(self, session: Session, value: bytes) -> None:
         # We write nothing of our own into a store that somebody else runs.
-        if session.running_on and not session.fleet.store.external:
-            session.keys().put(PROVEN + session.fleet.network.name, value)
+        if session.found.store_at and not session.fleet.store.external:
+            store_client(session).put(PROVEN + session.fleet.network.name, value)
 
     def has_proof(self, session: Session, facts: FleetFacts, value: bytes) -> bool:
         if facts.store is None or not facts.store.leader:
             return False
-        return session.keys().get(PROVEN + session.fleet.network.name) == value
+        return store_client(session).get(PROVEN + session.fleet.network.name) == value
 
 
 BACKEND = ClusterStoreBackend()

@@ -16,8 +16,9 @@ from overweave.core.errors import (
 from overweave.core.parallel import each, meanwhile
 from overweave.core.store_protocols import ClusterStore, EtcdStore
 from overweave.overlay.addresses import ENGINE_PORT, addresses
+from overweave.overlay.backend import no_store
 from overweave.overlay.gather import ask_until, gather_facts
-from overweave.overlay.session import Session, no_store, refuse_without_consul
+from overweave.overlay.session import Session
 from overweave.remote import certificates
 from overweave.remote.apply.gossip import view
 from overweave.remote.certificates import Issuer
@@ -34,6 +35,7 @@ from overweave.remote.stores import consul
 
 from . import agent as store_agent
 from . import placement
+from .connection import consul_client, refuse_without_consul, store_client
 from .lost_records import unrecorded_on
 
 UNKNOWN_TOKEN = ("ACL not found", "Permission denied")
@@ -41,20 +43,21 @@ UNKNOWN_TOKEN = ("ACL not found", "Permission denied")
 
 
 def gather(session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
-    """Also updates the session with the host that runs the store, and with the store's credentials."""
-    fleet = session.fleet
+    fleet, last = session.fleet, session.found
     if session.not_asked:
         servers = {address for host in hosts.values() for address in placement.servers_known_to(host)}
         reached = {a for a in servers if any(host.interfaces.holding(a) for host in hosts.values())}
-        session.not_asked = session.not_asked.with_store(servers - reached)
+        session.miss_servers(servers - reached)
+    carriers = (*fleet.servers, *fleet.agents)
+    store_at = next((name for name in carriers if store_agent.our_part_runs(hosts[name])), "")
+    facts = FleetFacts(fleet, hosts, store_at=store_at, next_ca=last.next_ca)
     if not fleet.store.external:
-        session.issuer = _issuer(session, hosts)
+        facts = replace(facts, issuer=_issuer(last, hosts))
         if not fleet.store.in_etcd:
             known = (hosts[name].credentials.known for name in fleet.names)
-            session.credentials = settled(known, session.credentials)
-    carriers = (*fleet.servers, *fleet.agents)
-    session.running_on = next((name for name in carriers if store_agent.our_part_runs(hosts[name])), "")
-    return _gather_cluster(session, hosts)
+            facts = replace(facts, credentials=settled(known, last.credentials))
+    # The clients of the store need these facts.
+    return _gather_cluster(session, session.remember(facts))
 
 
 def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
@@ -70,7 +73,7 @@ def gather_for_store(session: Session) -> FleetFacts:
     """As `gather_facts`, for tasks that need a store of either kind. Raises `Refused` otherwise."""
     facts = gather_facts(session)
     if not session.fleet.has_store:
-        raise no_store()
+        raise no_store(session.fleet)
     return facts
 
 
@@ -81,11 +84,11 @@ def gather_for_consul(session: Session) -> FleetFacts:
     return facts
 
 
-def _issuer(session: Session, hosts: Mapping[str, HostFacts]) -> Issuer:
-    """The session's issuer, or a new one, with the certificates that the hosts have now."""
-    last, now = session.issuer, certificates.now()
+def _issuer(before: FleetFacts, hosts: Mapping[str, HostFacts]) -> Issuer:
+    """The issuer of the facts ``before``, or a new one, with the certificates that the hosts have now."""
+    last, now = before.issuer, certificates.now()
     texts = {name: host.credentials.text(consul.TLS) for name, host in hosts.items()}
-    authority = session.taking_over or certificates.settled(
+    authority = before.next_ca or certificates.settled(
         (host.credentials.text(AUTHORITY) for host in hosts.values()), now, last.authority if last else None
     )
     return Issuer(
@@ -96,13 +99,13 @@ def _issuer(session: Session, hosts: Mapping[str, HostFacts]) -> Issuer:
     )
 
 
-def _gather_cluster(session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
+def _gather_cluster(session: Session, facts: FleetFacts) -> FleetFacts:
     """Ask the store and the gossip, and repeat that for some seconds until all engines are in both.
 
     An engine that has just started registers at its next heartbeat, and a busy one may miss an answer.
     Neither is a reason to restart it.
     """
-    facts = FleetFacts(session.fleet, hosts, credentials=session.credentials, issuer=session.issuer)
+    hosts = facts.hosts
     advertise, _ = addresses(facts)
     gossip = {
         name: host.advertised or (advertise[name].address if name in advertise else "")
@@ -131,13 +134,13 @@ def _gather_cluster(session: Session, hosts: Mapping[str, HostFacts]) -> FleetFa
 
 
 def _gather_store(session: Session) -> StoreFacts | None:
-    if not (session.running_on or session.fleet.store.external):
+    if not (session.found.store_at or session.fleet.store.external):
         return None
-    store = session.keys()
+    store = store_client(session)
     leader = store.leader()
     if not leader:
         return StoreFacts("", frozenset())
-    credentials = session.credentials
+    credentials = session.found.credentials
     tokens = (credentials.agent, credentials.engine) if credentials else ()
     known = [meanwhile(partial(cast(ClusterStore, store).admits, token)) for token in tokens]
     try:
@@ -196,7 +199,7 @@ def _external(session: Session, *, besides: Collection[str]) -> dict[str, Extern
     return each(
         [name for name in session.fleet.names if name not in besides],
         lambda name: external.gather_external_store(
-            session.hosts[name], session.store(name), session.fleet.store
+            session.hosts[name], consul_client(session, name), session.fleet.store
         ),
         cancel=session.cancel,
     ).all()

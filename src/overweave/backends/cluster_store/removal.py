@@ -30,6 +30,7 @@ from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
 from overweave.remote.steps import Plan, RemoveNetwork, make_plan, some
 
 from . import leave, obstacles, remaining, teardown
+from .connection import consul_client, serving, store_client
 from .leave import Known, remove_traces, settings_without_server, undeletable_endpoints, update_peers
 from .placement import servers_known_to
 from .preflight import store
@@ -50,7 +51,7 @@ class ClusterRemoval(Removal):
     ) -> tuple[Plan, str]:
         address = address or live.chosen.get(name, "")
         refuse(obstacles.obstacles(live, name, address, disconnect=disconnect))
-        return leave.leave(live, name, address, known_of_host(session), session.serving), address
+        return leave.leave(live, name, address, known_of_host(session), serving(session)), address
 
     def plan_forget(
         self, session: Session, live: Live, name: str, host: Host | None, address: str
@@ -68,7 +69,7 @@ class ClusterRemoval(Removal):
             return self.plan_forget(session, gather_live(session), name, host, address)
         others = without_engine(others, address)
         refuse(undeletable_endpoints(others, address))
-        traces = remove_traces(others, name, address, known, session.serving, endpoints_at(others, address))
+        traces = remove_traces(others, name, address, known, serving(session), endpoints_at(others, address))
         if name in session.fleet.names:
             return Plan(traces), address
         store_settings = settings_without_server(others, address)
@@ -109,14 +110,16 @@ def known_of_host(session: Session) -> Known:
     in_etcd = session.fleet.store.in_etcd
     return Known(
         members=store_agents(session),
-        peers=() if in_etcd else store_facts.peers(session.store()),
-        registered={key.removeprefix(NODES): value for key, value in session.keys().tree(NODES).items()},
+        peers=() if in_etcd else store_facts.peers(consul_client(session)),
+        registered={
+            key.removeprefix(NODES): value for key, value in store_client(session).tree(NODES).items()
+        },
     )
 
 
 def store_agents(session: Session) -> Sequence[Member]:
     """The agents of the Consul store; etcd has none."""
-    return () if session.fleet.store.in_etcd else store_facts.members(session.store())
+    return () if session.fleet.store.in_etcd else store_facts.members(consul_client(session))
 
 
 def refuse_living_address(live: Live, name: str, address: str) -> None:

@@ -15,6 +15,7 @@ from overweave.remote.facts.store import etcd as etcd_facts
 from overweave.remote.facts.store import records as store_records
 from overweave.remote.facts.store.consul import Agent, Member
 
+from .connection import consul_client, etcd_client, serving
 from .gather import gather_for_store
 from .store_status import ConsulAnswers, EtcdAnswers, StoreState, summarize, summarize_etcd
 
@@ -27,7 +28,7 @@ def status(session: Session) -> StoreState:
     )
     issuer = facts.issuer
     answers = kind(
-        store_at=session.serving if facts.store else "",
+        store_at=serving(session) if facts.store else "",
         leader=facts.store.leader if facts.store else "",
         certificates={host: file.expires for host, file in issuer.files.items()} if issuer else {},
         authority=issuer.authority.certificate.not_valid_after_utc if issuer and issuer.files else None,
@@ -44,7 +45,7 @@ def status(session: Session) -> StoreState:
 
 
 def _consul_state(session: Session, facts: FleetFacts, answers: ConsulAnswers) -> StoreState:
-    store = session.store()
+    store = consul_client(session)
     try:
         members = store_facts.members(store)
     except StoreError as e:
@@ -70,7 +71,7 @@ def _consul_state(session: Session, facts: FleetFacts, answers: ConsulAnswers) -
 
 
 def _etcd_state(session: Session, facts: FleetFacts, answers: EtcdAnswers) -> StoreState:
-    store = session.etcd()
+    store = etcd_client(session)
     try:
         servers = servers_of_etcd(session, facts)
     except StoreError as e:
@@ -88,7 +89,7 @@ def servers_of_etcd(
 ) -> tuple[tuple[etcd_facts.Member, etcd_facts.ServerState | str], ...]:
     """All servers of a store in etcd, each with its state or the reason why it does not answer. Raises
     `StoreError` if no server lists them."""
-    members = etcd_facts.members(session.etcd())
+    members = etcd_facts.members(etcd_client(session))
 
     def ask(id_: str) -> etcd_facts.ServerState:
         address = next(member.client for member in members if member.id == id_)
@@ -96,7 +97,7 @@ def servers_of_etcd(
             raise StoreError("it has never started")
         server_host = next((n for n, host in facts.hosts.items() if host.interfaces.holding(address)), "")
         return etcd_facts.gather_server(
-            session.etcd(server_host) if server_host else session.etcd(server=address)
+            etcd_client(session, server_host) if server_host else etcd_client(session, server=address)
         )
 
     outcome = each([member.id for member in members], ask, cancel=session.cancel)
@@ -118,5 +119,5 @@ def _ask_agents(
         for name, host in facts.hosts.items()
         if host.interfaces.holding(member.address)
     }
-    outcome = each(hosts, lambda name: store_facts.agent(session.store(name)), cancel=session.cancel)
+    outcome = each(hosts, lambda name: store_facts.agent(consul_client(session, name)), cancel=session.cancel)
     return outcome.values, {name: e.message for name, e in outcome.errors.items()}

@@ -32,6 +32,7 @@ class SwarmBackend(Backend):
     noun = scope = "swarm"
     attachable = keeps_addresses = ipv6 = True
     settle_seconds = SWARM_SETTLE_SECONDS
+    instead_of_store = "`fab status` shows its managers; each of them has the swarm's state"
 
     @cached_property
     def checks(self) -> Checks:
@@ -98,6 +99,15 @@ class SwarmBackend(Backend):
 
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
         return deploy.deployment(facts)
+
+    def plan_new_ca(self, session: Session, facts: FleetFacts) -> Plan:
+        from overweave.overlay.proof.place import refuse_without_network
+
+        from .rotate import certificates
+
+        # Begin nothing that could not be proven afterwards.
+        refuse_without_network(session, facts)
+        return certificates(facts)
 
 
 BACKEND = SwarmBackend()

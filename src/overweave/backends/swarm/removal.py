@@ -24,7 +24,7 @@ from overweave.remote.facts.live import Live
 from overweave.remote.facts.parsing import ip
 from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
-from overweave.remote.steps import Plan, RemoveNode
+from overweave.remote.steps import ChangeRole, Plan, RemoveNode
 
 from . import leave as leave_swarm
 from . import lost_quorum, replace_address, staying, teardown
@@ -62,6 +62,20 @@ class SwarmRemoval(Removal):
             fleet, hosts=tuple(replace(h, manager=h.manager or h.name in new) for h in fleet.hosts)
         )
 
+    def facts_after(self, facts: FleetFacts, plan: Plan) -> FleetFacts:
+        if facts.swarm is None:
+            return facts
+        gone = {step.node for step in plan.steps if isinstance(step, RemoveNode)}
+        nodes = {id_: node for id_, node in facts.swarm.nodes.items() if id_ not in gone}
+        return replace(facts, swarm=replace(facts.swarm, nodes=nodes))
+
+    def with_successor(self, fleet: Fleet, name: str, plan: Plan) -> Fleet:
+        if fleet.swarm.managers or not any(isinstance(step, ChangeRole) for step in plan.steps):
+            return fleet
+        # The old machine was a manager, and the swarm would have one too few.
+        hosts = tuple(replace(host, manager=host.manager or host.name == name) for host in fleet.hosts)
+        return replace(fleet, hosts=hosts)
+
     def prepare_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
         return start_engines(facts)
 
@@ -81,9 +95,7 @@ class SwarmRemoval(Removal):
             return dead.teardown(facts)
         if facts.swarm and facts.swarm.leader:
             forget = dead.forget()
-            gone = {step.node for step in forget.steps if isinstance(step, RemoveNode)}
-            nodes = {id_: node for id_, node in facts.swarm.nodes.items() if id_ not in gone}
-            rest = dead.teardown(replace(facts, swarm=replace(facts.swarm, nodes=nodes)))
+            rest = dead.teardown(self.facts_after(facts, forget))
             return Plan(forget.stages + rest.stages)
         refuse(occupied.refusals(facts))
         dead.refuse_unless_gone(facts)

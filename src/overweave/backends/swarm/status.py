@@ -15,6 +15,7 @@ from .nodes import drained, foreign_nodes, hosts_by_node
 
 class SwarmStatus(Status):
     words = Words("swarm", "manager of the swarm", "is a manager")
+    in_swarm = True
 
     def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
         ready, found = _count_ready(facts), {}

@@ -255,7 +255,6 @@ def backends(result: Abilities) -> dict[str, Any]:
 
 
 def state(result: State) -> dict[str, Any]:
-    """The backend's words are for people. Programs get ``in_swarm``."""
     values = asdict(result)
-    values["in_swarm"] = values.pop("words")["noun"] == "swarm"
+    del values["words"]  # They are for people.
     return {"version": VERSION, "kind": "status", "healthy": result.healthy, **values}

@@ -50,7 +50,7 @@ class Migration:
 
 def gather_site(session: Session) -> Site:
     """Like `gather_facts` for a fleet with a store, whichever hosts have already moved."""
-    session.fleet = replace(session.fleet, backend=CONSUL)
+    session.continue_with(replace(session.fleet, backend=CONSUL))
     facts = gather_facts(session)
     state = each(
         session.fleet.names,
@@ -136,7 +136,7 @@ def _check(session: Session, site: Site) -> list[Finding]:
     problems = migration_preflight.findings(site)
     if any(map(site.has_flags, site.fleet.names)) and not refusals(problems):
         wanted = _fleet_in_swarm(site)
-        facts = gather_details(replace(session, fleet=wanted), site.facts.with_fleet(wanted))
+        facts = gather_details(session.with_fleet(wanted), site.facts.with_fleet(wanted))
         problems += [finding for finding in findings(facts) if finding.check.startswith(BETWEEN)]
     return problems
 
@@ -170,9 +170,4 @@ def _prove(session: Session, to: str, names: Collection[str]) -> Matrix:
 
 def _among(session: Session, backend: str, names: Collection[str]) -> Session:
     """A session for only these hosts, which all have the same backend by now."""
-    hosts = tuple(host for host in session.fleet.hosts if host.name in names)
-    return replace(
-        session,
-        fleet=replace(session.fleet, backend=backend, hosts=hosts),
-        hosts={host.name: session.hosts[host.name] for host in hosts},
-    )
+    return session.with_fleet(replace(session.fleet.only(names), backend=backend))

@@ -165,7 +165,7 @@ def _proofs(session: Session, plan: Plan) -> dict[str, Matrix]:
         session.progress("", f"proof of network {network.name}")
         if network.everywhere:
             fleet = replace(session.fleet, network=replace(session.fleet.network, name=network.name))
-            with_network = replace(session, fleet=fleet)
+            with_network = session.with_fleet(fleet)
             facts = gather_facts(with_network)
             with overlay_validate.probing(with_network, facts, new=True):
                 proofs[network.name] = prove(with_network, facts, noting=False)

@@ -29,7 +29,7 @@ def with_cause(session: Session, trace: Trace) -> Trace:
     if trace.driver != "overlay" or len(hosts) < 2 or all(way.arrives for way in trace.ways):
         return trace
     # A copy: a host that is left out from here on has still taken part in the trace.
-    session = replace(session, hanging=dict(session.hanging))
+    session = replace(session)
     try:
         facts = _gather(session)
     except (Refused, UsageError):
@@ -57,8 +57,7 @@ def _gather(session: Session) -> FleetFacts:
     hosts = each(names, lambda name: gather_host(session.hosts[name], HANGS), cancel=session.cancel).all()
     if not any(host.uses_store for host in hosts.values()):
         return session.look(lambda: gather_facts(session))
-    session.fleet = settle_tunnel(with_backend(session.fleet, hosts), hosts)
-    return FleetFacts(session.fleet, hosts)
+    return session.remember(FleetFacts(settle_tunnel(with_backend(session.fleet, hosts), hosts), hosts))
 
 
 def _with_remedy(way: Way, fix: str) -> Way:

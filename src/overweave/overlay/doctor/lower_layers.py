@@ -39,10 +39,9 @@ def outages(session: Session, facts: FleetFacts, red: Collection[tuple[str, str]
     packets, which makes an unusual route between them an error."""
     session.progress("", "inspecting routes and firewalls")
     if session.hanging:
-        hosts = {**session.hosts, **session.hanging}
         fleet = replace(facts.fleet, hosts=(*facts.fleet.hosts, *(h.host for h in session.hanging.values())))
-        session = replace(session, fleet=fleet, hosts=hosts)
-        more = each(session.hanging, lambda name: gather_host(hosts[name], HANGS), cancel=session.cancel)
+        session = session.with_fleet(fleet)
+        more = each(session.hanging, lambda n: gather_host(session.hosts[n], HANGS), cancel=session.cancel)
         facts = replace(facts, fleet=fleet, hosts={**facts.hosts, **more.all()})
     facts = replace(facts, machines=gather_machines(session, facts))
     live = Live(facts, {}, None)
@@ -82,7 +81,7 @@ def explain_hanging(session: Session) -> None:
         if cause := cause_of(Outage.CONTROL, (name, *facts.fleet.control_plane), found):
             seen = f"its engine hangs, since on {cause.where} {cause.seen}"
             errors[name] = EngineSilent(seen, host=name, hint=cause.fix)
-    session.not_asked = replace(session.not_asked, errors={**session.not_asked.errors, **errors})
+    session.explain(errors)
 
 
 @contextlib.contextmanager

@@ -9,7 +9,7 @@ from functools import cached_property
 from overweave.core.errors import NoWayToPorts
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.remote.certificates import Issuer
+from overweave.remote.certificates import Authority, Issuer
 from overweave.remote.facts.between.path_mtu import Bottleneck
 from overweave.remote.facts.between.paths import PairFacts
 from overweave.remote.facts.store.external import External
@@ -50,7 +50,8 @@ class FleetFacts:
     - ``machines`` and ``pairs`` are filled only for preflight.
     - ``remembered``, also only for preflight, has the hosts that know more about overlays than the store.
     - ``credentials`` are those that the hosts have or are to get, and ``issuer`` issues their certificates.
-      Both are None if the fleet needs none.
+      Both are None if the fleet needs none. ``next_ca`` replaces the hosts' CA in a rotation.
+    - ``store_at`` is a host on which the store runs, "" for none.
     - ``closed``, also only for preflight, has the hosts whose ports can't be reached through ssh.
     - ``external`` says how hosts see a store that Overweave does not run.
     - ``programs`` has the versions of Consul that are installed on the hosts. It is filled for preflight if
@@ -77,6 +78,8 @@ class FleetFacts:
     swarm: SwarmFacts | None = None
     survey: Survey | None = None
     bottleneck: Bottleneck | None = None
+    store_at: str = ""
+    next_ca: Authority | None = None
 
     def with_fleet(self, fleet: Fleet) -> FleetFacts:
         """The same facts for a fleet that should be different."""

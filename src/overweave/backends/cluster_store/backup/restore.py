@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from overweave.backends.cluster_store.connection import consul_client, store_client
 from overweave.backends.cluster_store.rebuild import run as rebuild_run
 from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError, refuse
 from overweave.core.findings import Finding, refusals
@@ -58,7 +59,7 @@ def make_restore(session: Session, backup: Backup, *, force: bool = False) -> tu
     running = ""
     runs = live.facts.store is not None and live.facts.store.leader
     if runs and not session.fleet.store.in_etcd:
-        running = store_facts.agent(session.store()).version
+        running = store_facts.agent(consul_client(session)).version
     findings = restore_plan.findings(live, backup.about, running)
     refuse(refusals(f for f in findings if not (force and f.check in restore_plan.FORCIBLE)))
     return findings, restore_plan.plan(live, backup)
@@ -76,7 +77,7 @@ def put_back(
     ``keep`` saves a backup of the current store and returns its path; ``show`` is the one of `repair.repair`.
     """
     before = None
-    if session.keys().leader():
+    if store_client(session).leader():
         session.progress("", "backing up the store")
         before = keep(save(session))
         session.progress("", f"the backup is in {before}")

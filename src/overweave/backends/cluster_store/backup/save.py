@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from overweave import __version__
+from overweave.backends.cluster_store.connection import consul_client, etcd_client, serving, store_client
 from overweave.core.errors import Refused
 from overweave.core.waiting import wait_until
 from overweave.overlay.session import Session
@@ -22,15 +23,15 @@ def save(session: Session) -> Backup:
 
     Raises `Refused` if no store runs, and `DeadlineExceeded` if its networks keep changing.
     """
-    at = session.serving
-    if not session.keys().leader():
+    at = serving(session)
+    if not store_client(session).leader():
         raise Refused(
             "no store with a leader answers, so there is nothing to back up",
             host=at,
             hint="`fab store-status` shows what is wrong with it",
         )
     if session.fleet.store.in_etcd:
-        etcd = session.etcd()
+        etcd = etcd_client(session)
         return of_keys(
             etcd_facts.keys(etcd, store_records.ROOT),
             made=datetime.now(UTC),
@@ -38,7 +39,7 @@ def save(session: Session) -> Backup:
             etcd=etcd_facts.gather_server(etcd).version,
             hosts=session.fleet.names,
         )
-    store = session.store()
+    store = consul_client(session)
     backups: list[Backup] = []
 
     def saved() -> bool:

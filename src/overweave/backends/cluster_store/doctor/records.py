@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from overweave.backends.cluster_store.connection import store_client
 from overweave.core.findings import error, warning
 from overweave.core.parallel import each
 from overweave.overlay.doctor.endpoints import FULL
@@ -32,7 +33,7 @@ def with_records(session: Session, live: Live) -> Live:
 def _read_records(session: Session, facts: FleetFacts) -> Records | None:
     if facts.store is None or not facts.store.leader:
         return None
-    return store_records.parse_records(session.keys().tree(store_records.ROOT))
+    return store_records.parse_records(store_client(session).tree(store_records.ROOT))
 
 
 VALUE_LIMIT = 512 * 1024

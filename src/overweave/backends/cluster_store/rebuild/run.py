@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
+from overweave.backends.cluster_store.connection import store_client
 from overweave.backends.cluster_store.deploy import start_store
 from overweave.backends.cluster_store.gather import gather_for_store
 from overweave.backends.cluster_store.lost_records import data_are_gone
@@ -47,7 +48,7 @@ def make_rebuild(session: Session) -> tuple[Plan, FleetFacts]:
     session.progress("", "reading what the hosts know about their overlays")
     first = _know(session, facts)
     if facts.store is not None and facts.store.leader:
-        tree = session.keys().tree(store_records.ROOT)
+        tree = store_client(session).tree(store_records.ROOT)
         if session.fleet.store.in_etcd:
             # Engines write their keys with a trailing slash, which only Consul keeps.
             tree = {f"{key}/": value for key, value in tree.items()}

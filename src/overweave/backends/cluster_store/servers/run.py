@@ -11,6 +11,12 @@ from overweave.backends.cluster_store import agent as store_agent
 from overweave.backends.cluster_store import store_facts as store_look
 from overweave.backends.cluster_store.backup import save as backup_save
 from overweave.backends.cluster_store.backup.format import Backup
+from overweave.backends.cluster_store.connection import (
+    ask_through,
+    consul_client,
+    etcd_client,
+    refuse_without_consul,
+)
 from overweave.backends.cluster_store.gather import gather_for_store
 from overweave.backends.cluster_store.placement import servers_known_to
 from overweave.backends.cluster_store.store_status import StoreState
@@ -20,7 +26,7 @@ from overweave.core.model import Fleet
 from overweave.core.parallel import each
 from overweave.overlay import changes, images
 from overweave.overlay.roles import default_servers
-from overweave.overlay.session import Session, refuse_without_consul
+from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
 from overweave.remote.apply.world import Done
 from overweave.remote.clients.image_archive import verify
@@ -80,28 +86,30 @@ class Planned:
 def look_at(session: Session, at: str = "") -> tuple[FleetFacts, Standing]:
     """The state of all servers, as the server on host ``at`` sees it; "" asks any server that has a leader.
 
-    Changes nothing on the hosts, and sets ``session.running_on`` to the host that answered.
+    Changes nothing on the hosts, and makes the host that answered the `serving` one.
     """
     facts = gather_for_store(session)
     if session.fleet.store.in_etcd:
         return facts, _gather_etcd(session, facts)
     running = [name for name in session.fleet.names if _runs_store(facts, name)]
-    agents = each(running, lambda name: store_facts.agent(session.store(name)), cancel=session.cancel).values
+    agents = each(
+        running, lambda name: store_facts.agent(consul_client(session, name)), cancel=session.cancel
+    ).values
     # Servers first: without a leader, a client agent takes long to answer.
     candidates = [at] if at else sorted(agents, key=lambda name: not agents[name].server)
     answering = [name for name in candidates if name in agents]
     for name in answering:
         with contextlib.suppress(StoreError):
-            if leader := session.store(name).leader():
-                store = session.store(name)
+            if leader := consul_client(session, name).leader():
+                store = consul_client(session, name)
                 standing = summarize_servers(
                     facts, leader, store_facts.peers(store), store_facts.members(store), agents
                 )
-                session.running_on = standing.leading or name
+                ask_through(session, standing.leading or name)
                 return facts, standing
     for name in answering:
         with contextlib.suppress(StoreError):
-            store = session.store(name)
+            store = consul_client(session, name)
             peers = store_facts.peers_as_known(store)
             return facts, summarize_servers(facts, "", peers, store_facts.members(store), agents)
     return facts, Standing(agents=agents)
@@ -109,10 +117,10 @@ def look_at(session: Session, at: str = "") -> tuple[FleetFacts, Standing]:
 
 def _gather_etcd(session: Session, facts: FleetFacts) -> Standing:
     for name in [name for name in session.fleet.names if _runs_store(facts, name)]:
-        session.running_on = name
+        ask_through(session, name)
         with contextlib.suppress(StoreError):
             standing = members.summarize_servers(
-                facts, session.etcd(name).leader(), store_look.servers_of_etcd(session, facts)
+                facts, etcd_client(session, name).leader(), store_look.servers_of_etcd(session, facts)
             )
             if standing.leader:
                 return standing
@@ -149,7 +157,7 @@ def plan_change(session: Session, wanted: Fleet, request: Request) -> Planned:
     after = change.servers_after(session.fleet, standing, wants)
     plan = (members.plan if in_etcd else change.plan)(facts, standing, wants)
     if in_etcd:
-        session.running_on = members.host_to_ask(standing, wants) or session.running_on
+        ask_through(session, members.host_to_ask(standing, wants) or session.found.store_at)
     return Planned(findings, plan, change.inventory_needs(wanted, after), standing, after)
 
 
@@ -213,7 +221,7 @@ def make_recovery(session: Session, wanted: Fleet, host: str) -> Planned:
     findings = lost_quorum.findings(facts, standing, host)
     refuse(refusals(findings))
     plan = lost_quorum.plan(facts, standing, host)
-    session.running_on = host
+    ask_through(session, host)
     after = tuple(name for name in session.fleet.names if standing.of(name))
     return Planned(findings, plan, change.inventory_needs(wanted, after), standing, after)
 
