@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import struct
 
-IPV4_HEADER, UDP_HEADER = 20, 8
+IPV4_HEADER, IPV6_HEADER, UDP_HEADER = 20, 40, 8
 
 
 def checksum(data: bytes) -> int:

@@ -14,9 +14,8 @@ import socket
 from .loop import Loop
 from .packets import IPV4_HEADER, UDP_HEADER, ip_payload
 from .protocol import report
-from .sockets import IP_MTU_DISCOVER, IP_PMTUDISC_DO, attach_filter, enlarge_buffer, received
+from .sockets import IP_MTU_DISCOVER, IP_PMTUDISC_DO, received, udp_sniffer
 
-KEPT_BYTES = 128
 DELAYS = (0, 0.05, 0.15)
 """Each probe is sent three times, and apart, so that loss does not look like a limit."""
 
@@ -36,26 +35,16 @@ def read_probe(packet: bytes, token: str, receiver: str, port: int) -> tuple[int
 
 def main(token: str, number: str, port: str) -> None:
     try:
-        incoming = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_UDP)
+        incoming = udp_sniffer(socket.AF_INET, token)
     except OSError:
         return report(token, "failed")
-    # A busy host's own traffic would crowd the probes out of the socket.
-    only_probes = (
-        (0xB1, 0, 0, 0),  # X = length of the IP header
-        (0x40, 0, 0, UDP_HEADER),  # A = the first four bytes of data
-        (0x15, 0, 1, int.from_bytes(token[:4].encode(), "big")),
-        (0x06, 0, 0, KEPT_BYTES),
-        (0x06, 0, 0, 0),
-    )
-    attach_filter(incoming, only_probes)
-    enlarge_buffer(incoming)
     outgoing = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     outgoing.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_DO)
     loop = Loop()
     largest: dict[int, int] = {}
 
     def receive() -> None:
-        for packet, _ in received(incoming, KEPT_BYTES):
+        for packet, _ in received(incoming):
             sender, size = read_probe(packet, token, number, int(port)) or (0, 0)
             if size > largest.get(sender, 0):
                 largest[sender] = size

@@ -8,14 +8,17 @@ import errno
 import socket
 import struct
 
+from .packets import UDP_HEADER, ip_payload
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from typing import Any
 
 SO_ATTACH_FILTER, SO_RCVBUFFORCE = 26, 33
-IP_MTU_DISCOVER, IP_PMTUDISC_DO = 10, 2
-BUFFER_BYTES = 8 << 20
+IP_MTU_DISCOVER, IP_PMTUDISC_DO, IP_PMTUDISC_PROBE = 10, 2, 3
+IPV6_MTU_DISCOVER, IPV6_DONTFRAG = 23, 62
+BUFFER_BYTES, SNIFFED_BYTES = 8 << 20, 128
 
 
 def error_name(error: OSError) -> str:
@@ -46,3 +49,29 @@ def received(sock: socket.socket, size: int = 65535) -> Iterator[tuple[bytes, An
     with contextlib.suppress(OSError):
         while True:
             yield sock.recvfrom(size, socket.MSG_DONTWAIT)
+
+
+def family_of(address: str) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in address else socket.AF_INET
+
+
+def udp_sniffer(family: socket.AddressFamily, token: str) -> socket.socket:
+    """A raw socket that gets a copy of each datagram that begins with ``token``, whoever has its port."""
+    sock = socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_UDP)
+    # A busy host's own traffic would crowd the probes out of the socket.
+    only_probes = (
+        (0xB1 if family == socket.AF_INET else 0x01, 0, 0, 0),  # X = length of the IP header; IPv6 has none
+        (0x40, 0, 0, UDP_HEADER),  # A = the first four bytes of data
+        (0x15, 0, 1, int.from_bytes(token[:4].encode(), "big")),
+        (0x06, 0, 0, SNIFFED_BYTES),
+        (0x06, 0, 0, 0),
+    )
+    attach_filter(sock, only_probes)
+    enlarge_buffer(sock)
+    return sock
+
+
+def payloads(sock: socket.socket) -> Iterator[bytes]:
+    """The packets that wait in a raw socket, without the IP header, which only IPv4 delivers."""
+    has_header = sock.family == socket.AF_INET
+    return (ip_payload(packet) if has_header else packet for packet, _ in received(sock))
