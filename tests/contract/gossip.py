@@ -6,9 +6,9 @@ import threading
 from dataclasses import replace
 
 import msgpack
-from tests.unit.remote.gossip.lzw_encoder import compress
+from tests.unit.agent.lzw_encoder import compress
 
-from overweave.remote.gossip.messages import ALIVE, Member, decode, encode
+from overweave.agent.memberlist import ALIVE, Member, decode, encode
 
 
 class Memberlist:
@@ -70,8 +70,7 @@ class GossipStream:
     def recv(self, size):
         assert not self.closed
         if self._answer is None:
-            told = decode(self._asked)
-            assert told is not None, "it was asked for an answer before the question was whole"
+            told = decode(self._asked).members
             inner = encode(self._engine.members()) + b"\xfe user state"
             self._answer = b"\x09" + msgpack.packb({"Algo": 0, "Buf": compress(inner)}, use_bin_type=False)
             self._engine.merge(told)

@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from itertools import permutations
 
+from overweave.agent.memberlist import Member
 from overweave.backends import choice as backend
 from overweave.backends.cluster_store import agent as store_agent
 from overweave.core.command import Secret
@@ -54,7 +55,6 @@ from overweave.remote.facts.swarm.nodes import Cluster, Node, SwarmFacts
 from overweave.remote.facts.swarm.nodes import Member as Joined
 from overweave.remote.facts.tunnel import INTERFACE, RunningTunnel, Tools, TunnelFacts, TunnelPeer
 from overweave.remote.gossip.islands import View
-from overweave.remote.gossip.messages import Member
 from overweave.remote.steps import (
     AwaitAgent,
     AwaitLeader,

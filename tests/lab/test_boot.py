@@ -86,7 +86,7 @@ def test_a_row_that_the_engine_has_made_only_half_of_is_whole_behind_the_unit(po
     vtep = populated.lab.host("host1").address
     populated.do("host2", f"{rows} del {mac} dev vxlan0 dst {vtep} self; systemctl restart {UNIT}")
     row = f"{mac} dev vxlan0 dst {vtep} "
-    wait_for(lambda: "wrote the forwarding row" in drill.journal(populated, "host2"), 30, "the row")
+    wait_for(lambda: "wrote the missing FDB entry" in drill.journal(populated, "host2"), 30, "the row")
     (there,) = [line for line in populated.do("host2", f"{rows} show").splitlines() if line.startswith(row)]
     assert "permanent" in there
 

@@ -130,7 +130,7 @@ def test_without_the_key_nobody_takes_part_in_the_stores_gossip(deployed):
     """It says nothing to a push/pull that the engines' own gossip, which has no key, answers."""
     own = deployed.lab.host("host1").address
     for port, status in ((7946, "0"), (8301, "2")):
-        ask = f"OVERWEAVE_GOSSIP_PORT={port} perl {GOSSIP} {own} < /dev/null"
+        ask = f"OVERWEAVE_GOSSIP_PORT={port} python3 {GOSSIP} merge '' '' {own} < /dev/null"
         assert (
             deployed.do("host1", f"{ask}; echo $?" if status == "0" else f"{ask} || echo $?").strip()
             == status

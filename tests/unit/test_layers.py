@@ -38,7 +38,7 @@ EDGE = {
     "cryptography": ("remote/certificates", "remote/ssh/known_hosts"),
     "jinja2": ("core/render",),
     "rich": ("cli/",),
-    "msgpack": ("remote/gossip/", "backends/cluster_store/backup/snapshot"),
+    "msgpack": ("backends/cluster_store/backup/snapshot",),
 }
 """Third parties stay at the edge. `overlay/session` names Fabric's configuration, which it only hands on."""
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from overweave.core.render import render, script
+from overweave.remote.agent import FIND_PYTHON, bundle
 from overweave.remote.facts.boot_unit import FOLDER, GOSSIP, SCRIPT, UNIT, UNIT_FILE, BootUnit
 from overweave.remote.steps import Step
 
@@ -23,8 +24,8 @@ def files(own: str, peers: Mapping[str, str]) -> dict[str, str]:
     addresses of all hosts by name."""
     addresses = [own, *(address for address in peers.values() if address != own)]
     return {
-        SCRIPT: script("finish-boot.sh"),
-        GOSSIP: script("boot-gossip.pl"),
+        SCRIPT: FIND_PYTHON + script("finish-boot.sh"),
+        GOSSIP: bundle("boot_gossip"),
         UNIT_FILE: render("boot.service.j2", script=SCRIPT, addresses=addresses),
     }
 

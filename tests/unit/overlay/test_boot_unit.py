@@ -8,6 +8,7 @@ import json
 import os
 import socket
 import subprocess
+import sys
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from ipaddress import IPv4Address
@@ -16,12 +17,21 @@ import msgpack
 import pytest
 from tests.contract.gossip import GossipStream, Memberlist
 
+from overweave.agent.memberlist import Member
 from overweave.core.command import Result
-from overweave.core.render import script
 from overweave.overlay import boot_unit
-from overweave.remote.facts.boot_unit import FOLDER, GOSSIP, QUERIES, SCRIPT, UNIT, UNIT_FILE, BootUnit
+from overweave.remote.agent import FIND_PYTHON
+from overweave.remote.facts.boot_unit import (
+    FOLDER,
+    FORMER_GOSSIP,
+    GOSSIP,
+    QUERIES,
+    SCRIPT,
+    UNIT,
+    UNIT_FILE,
+    BootUnit,
+)
 from overweave.remote.facts.boot_unit import parse_boot_unit as parse_boot
-from overweave.remote.gossip.messages import Member
 from overweave.remote.steps import InstallUnit, RemoveUnit
 
 PEERS = {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}
@@ -63,6 +73,15 @@ def test_nothing_is_done_where_it_is_there_and_nothing_is_removed_where_it_is_no
     assert step == RemoveUnit("b", "the deployment created it", UNIT, (SCRIPT, GOSSIP, UNIT_FILE), FOLDER)
 
 
+def test_the_perl_program_of_earlier_releases_is_removed_and_a_rollback_restores_it():
+    former = BootUnit({SCRIPT: "old", FORMER_GOSSIP: "perl", UNIT_FILE: WANTED[UNIT_FILE]}, enabled=True)
+    (install,), (remove,) = boot_unit.install("b", former, "10.0.0.2", PEERS), boot_unit.remove("b", former)
+    assert f"\nrm -f {FORMER_GOSSIP}\n" in install.change().words[2]
+    assert f"printf %s perl > {FORMER_GOSSIP}\n" in install.undo().text
+    assert f"\nrm -f {GOSSIP}\n" in install.undo().text
+    assert FORMER_GOSSIP in remove.files
+
+
 @pytest.mark.parametrize(
     ("shown", "enabled", "failed"),
     [
@@ -72,7 +91,7 @@ def test_nothing_is_done_where_it_is_there_and_nothing_is_removed_where_it_is_no
     ],
 )
 def test_what_is_on_a_host(shown, enabled, failed):
-    said = (shown, "script", "", "unit")
+    said = (shown, "script", "", "", "unit")
     results = [Result(query, 0, text, "") for query, text in zip(QUERIES, said, strict=True)]
     assert parse_boot(results) == BootUnit({SCRIPT: "script", UNIT_FILE: "unit"}, enabled, failed)
 
@@ -119,16 +138,15 @@ def served():
         yield lambda count: Served(stack, count)
 
 
-def gossip(tmp_path, *addresses, containers="", store="", left="", tell=""):
-    program = tmp_path / "boot-gossip.pl"
-    program.write_text(script("boot-gossip.pl"))
+def gossip(tmp_path, *arguments, action="merge", containers="", store=""):
+    program = tmp_path / "boot-gossip.py"
+    program.write_text(WANTED[GOSSIP])
     ran = subprocess.run(
-        ["perl", program, *addresses],
+        [sys.executable, "-I", "-S", program, action, store, "", *arguments],
         capture_output=True,
         text=True,
         timeout=30,
         input=containers,
-        env=os.environ | {"OVERWEAVE_STORE": store, "OVERWEAVE_LEFT": left, "OVERWEAVE_TELL": tell},
     )
     assert ran.stderr == ""
     return ran.returncode, ran.stdout
@@ -146,8 +164,8 @@ def test_an_engine_alone_and_an_island_are_told_of_each_other_and_one_of_each_is
     meet(*others[:2])
     meet(others[2])
     those = " ".join(fleet.addresses()[1:])
-    told = f"the gossip was split: told this engine and those at {those} of each other\n"
-    assert gossip(tmp_path, *fleet.addresses()) == (1, told)
+    told = f"the gossip was split: introduced this engine to those at {those}\n"
+    assert gossip(tmp_path, *fleet.addresses()) == (3, told)
     assert sorted(alone.seen()) == ["e2", "e3", "e4"]
     assert all("e1" in other.seen() for other in others)
     assert gossip(tmp_path, *fleet.addresses()) == (0, "")
@@ -160,7 +178,7 @@ def test_one_that_was_buried_comes_back_with_a_higher_incarnation(served, tmp_pa
     one.merge([Member("e2", two.address, 7946, 5, 2)])
     two.merge([Member("e1", one.address, 7946, 300, 2)])
     assert (one.seen(), two.seen()) == ([], [])
-    assert gossip(tmp_path, *fleet.addresses())[0] == 1
+    assert gossip(tmp_path, *fleet.addresses())[0] == 3
     assert (one.seen(), two.seen()) == (["e2"], ["e1"])
     # Whoever was outbid hears of it, and has the last word about itself.
     assert two.known["e1"].incarnation == 301
@@ -177,7 +195,7 @@ def test_those_that_are_off_are_left_alone_and_an_engine_without_gossip_is_told(
 NETWORK, ENDPOINT = "a" * 64, "b" * 64
 
 
-def announced(tmp_path, own, *peers, unseen=(), status=0, **more):
+def announced(tmp_path, own, *peers, words=(), unseen=(), status=0, **more):
     """What an engine that sees all peers but some is sent by datagrams, decoded: (names, payloads) of user
     events of serf. The program ends with ``status``."""
     state = b"\x02" + msgpack.packb(
@@ -210,7 +228,7 @@ def announced(tmp_path, own, *peers, unseen=(), status=0, **more):
 
         thread = threading.Thread(target=serve)
         thread.start()
-        assert gossip(tmp_path, own, *peers, **more) == (status, "")
+        assert gossip(tmp_path, own, *peers, *words, **more) == (status, "")
         socket.create_connection((own, 7946)).close()  # should nobody have asked
         thread.join(5)
         found = []
@@ -291,9 +309,9 @@ def test_an_engine_is_told_of_the_containers_of_its_peers_as_the_store_has_them(
     ]
 
     with stored(own, records, status) as url:
-        ran = gossip(tmp_path, own, "10.0.0.2", "10.0.0.3", "127.0.0.4", store=url, tell="1")
-    wanted = [f"10.0.0.2 {NETWORK} {n:064x} 10.211.0.{n} 16 02:42:00:00:00:{n:02x}\n" for n in range(2, 9)]
-    blind = f"127.0.0.4 {NETWORK} {25:064x} 10.211.0.25 16 02:42:00:00:00:19\n"
+        ran = gossip(tmp_path, own, "10.0.0.2", "10.0.0.3", "127.0.0.4", store=url, action="list")
+    wanted = [f"10.0.0.2 {NETWORK} 10.211.0.{n} 02:42:00:00:00:{n:02x}\n" for n in range(2, 9)]
+    blind = f"127.0.0.4 {NETWORK} 10.211.0.25 02:42:00:00:00:19\n"
     assert ran == (0, "".join([*wanted, blind]) if status == 200 else ""), "those that it does not see, too"
     with stored(own, records, status) as url:
         found = announced(tmp_path, own, "10.0.0.2", "10.0.0.3", "127.0.0.4", unseen=["127.0.0.4"], store=url)
@@ -322,7 +340,9 @@ def test_peers_are_told_that_an_endpoint_which_this_host_has_left_in_the_store_i
         host = own if locator == "own" else locator
         records.append(record(number, f"10.211.0.{number}/16", host, "app.1"))
     with stored(own, records) as url:
-        found = announced(tmp_path, own, store=url, left=f"{NETWORK} {name}", status=int(not ours))
+        found = announced(
+            tmp_path, own, action="leave", words=(NETWORK, name), store=url, status=int(not ours)
+        )
     told = (f"jl {own} {NETWORK} {2:064x}", "leave 10.211.0.2 255.255.0.0 02:42:00:00:00:02")
     assert found == ([told] if ours else [])
 
@@ -393,6 +413,19 @@ case "$*" in
 *) exit 9 ;;
 esac
 """
+AGENT = """\
+#!/bin/sh
+shift 3
+case $1 in
+list) cat "$ENGINE/peers" 2> /dev/null ;;
+leave) echo "left $5 $6 at $4" >> "$ENGINE/log"; exit "$(cat "$ENGINE/left")" ;;
+merge)
+  echo "$2" >> "$ENGINE/store"
+  cat > "$ENGINE/told"
+  [ ! -e "$ENGINE/gossip" ] || exit "$(cat "$ENGINE/gossip")" ;;
+*) exit 9 ;;
+esac
+"""
 FIRST = "aaaa"
 
 
@@ -417,26 +450,19 @@ class Machine:
         self.bin.mkdir()
         self.turns = folder / "turns"
         sleep = f'#!/bin/sh\necho >> {self.turns}\n[ ! -e "$ENGINE/then" ] || sh "$ENGINE/then"\n'
-        perl = (
-            '#!/bin/sh\n[ ! "$OVERWEAVE_TELL" ] || { cat "$ENGINE/peers" 2> /dev/null; exit; }\n'
-            'echo "$OVERWEAVE_STORE" >> "$ENGINE/store"\ncat > "$ENGINE/told"\n'
-            'if [ "$OVERWEAVE_LEFT" ]; then echo "left $OVERWEAVE_LEFT at $2" >> "$ENGINE/log"\n'
-            'exit "$(cat "$ENGINE/left")"; fi\n'
-            '[ ! -e "$ENGINE/gossip" ] || exit "$(cat "$ENGINE/gossip")"\n'
-        )
         cut = f"#!/bin/sh\nwc -l < {self.turns}\n"
         for name, text in (
             ("docker", DOCKER),
             ("systemctl", SYSTEMCTL),
             ("sleep", sleep),
             ("nsenter", NSENTER),
-            ("perl", perl),
+            ("python3.8", AGENT),
             ("cut", cut),
         ):
             self.program(name, text)
         self.turns.touch()
         self.file = folder / "finish-boot.sh"
-        self.file.write_text(script("finish-boot.sh"))
+        self.file.write_text(WANTED[SCRIPT])
 
     def program(self, name, text):
         (self.bin / name).write_text(text)
@@ -450,7 +476,7 @@ class Machine:
         (its / "config.v2.json").write_text(json.dumps(known, separators=(",", ":")))
         return its
 
-    def run(self, patience=20):
+    def run(self, seconds=20):
         ran = subprocess.run(
             ["sh", self.file, "10.0.0.1", "10.0.0.2"],
             capture_output=True,
@@ -459,7 +485,7 @@ class Machine:
             env={
                 "PATH": f"{self.bin}:{os.environ['PATH']}",
                 "ENGINE": str(self.engine),
-                "OVERWEAVE_PATIENCE": str(patience),
+                "OVERWEAVE_SECONDS": str(seconds),
                 "OVERWEAVE_ONCE": str(self.engine / "once"),
                 "OVERWEAVE_SPACES": str(self.engine),
             },
@@ -495,6 +521,14 @@ def test_a_container_that_docker_gave_up_is_started_and_the_reason_is_told(host)
     assert host.log() == [f"start {FIRST}"]
 
 
+def test_without_python_containers_are_started_and_the_log_names_what_was_skipped(host):
+    host.file.write_text(WANTED[SCRIPT].replace(FIND_PYTHON, "python=\n"))
+    host.given_up()
+    status, (skipped, *rest) = host.run()
+    assert skipped.startswith("no Python 3.8 or later: skipped the repair of the gossip")
+    assert (status, rest[-1], host.log()) == (0, "all there", [f"start {FIRST}"])
+
+
 def test_one_that_docker_did_not_even_try_is_started(host):
     (host.given_up() / "quiet").touch()
     assert host.run() == (0, ["started app: Docker did not, and nobody had stopped it", "all there"])
@@ -502,10 +536,8 @@ def test_one_that_docker_did_not_even_try_is_started(host):
 
 def test_rows_of_which_the_engine_has_made_only_the_one_half_get_the_other(host):
     """Not those of which it has neither, which it asks for itself, or both, wherever they lead."""
-    peers = [f"10.0.0.2 id1 e{n} 10.9.0.{n} 16 02:42:0a:09:00:0{n}" for n in range(2, 7)]
-    (host.engine / "peers").write_text(
-        "\n".join([*peers, "10.0.0.2 id9 e7 10.8.0.2 16 02:42:0a:08:00:02", ""])
-    )
+    peers = [f"10.0.0.2 id1 10.9.0.{n} 02:42:0a:09:00:0{n}" for n in range(2, 7)]
+    (host.engine / "peers").write_text("\n".join([*peers, "10.0.0.2 id9 10.8.0.2 02:42:0a:08:00:02", ""]))
     (host.engine / "1-id1").touch()
     neighbours = [f"10.9.0.{n} dev vxlan0 lladdr 02:42:0a:09:00:0{n} PERMANENT" for n in (2, 3, 4, 5)]
     (host.engine / "neighbours").write_text("\n".join([*neighbours, ""]))
@@ -516,9 +548,7 @@ def test_rows_of_which_the_engine_has_made_only_the_one_half_get_the_other(host)
         "02:42:0a:09:00:09 dev vxlan0 master br0 permanent",
     ]
     (host.engine / "forwarding").write_text("\n".join([*forwarding, ""]))
-    told = (
-        "wrote the forwarding row of 10.9.0.{} on overweave, which the engine had not: it leads to 10.0.0.2"
-    )
+    told = "wrote the missing FDB entry of 10.9.0.{} on overweave: it points to 10.0.0.2"
     assert host.run() == (
         0,
         [told.format(3), told.format(4), "all there: nothing was to be done"],
@@ -676,9 +706,9 @@ def test_an_engine_that_systemd_has_given_up_is_started_again(host):
 @pytest.mark.parametrize(
     ("code", "waits"),
     [
-        (1, "the gossip was split"),
+        (3, "the gossip was split"),
         (2, "the engine takes no part in the gossip"),
-        (255, "the gossip was not looked at"),
+        (1, "the gossip could not be checked"),
     ],
 )
 def test_it_goes_on_until_the_gossip_is_whole(host, code, waits):

@@ -11,6 +11,7 @@ import pytest
 from tests.contract.fakes import FakeClock, FakeEngine, FakeHost, FakeStore, saved_image
 from tests.contract.gossip import GossipStream, Memberlist
 
+from overweave.agent.memberlist import Member
 from overweave.core.errors import (
     CommandFailed,
     DeadlineExceeded,
@@ -30,7 +31,6 @@ from overweave.remote.facts.before import Before
 from overweave.remote.facts.store.address_mask import parse_mask, value_of, with_taken
 from overweave.remote.gossip.events import Left
 from overweave.remote.gossip.exchange import PORT, view
-from overweave.remote.gossip.messages import Member
 from overweave.remote.steps import (
     AwaitLeader,
     CreateNetwork,

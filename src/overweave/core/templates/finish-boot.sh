@@ -1,11 +1,12 @@
 # Finishes what Docker gives up when it starts: it holds a container on an overlay for a while, tries it once,
 # and never again; and it joins the gossip through one neighbour, once. Started with every start of the engine.
 # Arguments: this engine's gossip address, and those of all others; of a swarm, which sees to its gossip itself, its
-# own address alone. What it does, and why, is its output.
+# own address alone. What it does, and why, is its output. The lines above find $python.
+python=${python-}
 folder=$(dirname "$0")
 export LC_ALL=C DOCKER_HOST=unix:///var/run/docker.sock
 unset DOCKER_CONTEXT
-patience=${OVERWEAVE_PATIENCE:-600} tries=5 starts=3
+seconds=${OVERWEAVE_SECONDS:-600} tries=5 starts=3
 once=${OVERWEAVE_ONCE:-/run/overweave-restarted-docker} spaces=${OVERWEAVE_SPACES:-/var/run/docker/netns}
 tried=$(mktemp -d) || exit
 aside= aside_prefix=overweave-aside-
@@ -13,7 +14,7 @@ trap '[ ! "$aside" ] || docker rename "$aside" "${aside#$aside_prefix}"; rm -rf 
 trap 'exit 143' TERM INT
 
 uptime() { cut -d. -f1 /proc/uptime; }
-end=$(($(uptime) + patience)) own=$1
+end=$(($(uptime) + seconds)) own=$1
 
 engine() { # prints every overlay of the store, or of the swarm, that is there
   listed=$(timeout 20 docker network ls --no-trunc --filter driver=overlay \
@@ -30,7 +31,7 @@ start_engine() { # systemd takes three starts a minute for an engine that can't 
 }
 
 # Of each container that Docker was to start and could not, or did not (seen after a reboot under load): id, when it
-# was made ("error" where Docker tells one), name, networks as name=id. In one line: engines before Go 1.16 take no
+# was made ("error" where Docker reports one), name, networks as name=id. In one line: engines before Go 1.16 take no
 # line ends in there.
 policy='.HostConfig.RestartPolicy.Name'
 format="{{if or (and .State.Error (ne $policy \"no\")) (eq $policy \"always\" \"unless-stopped\")}}{{.Id}}"
@@ -46,7 +47,7 @@ moment() { # PROPERTY of the engine's unit: prints it in seconds since 1970
   date -d "$(systemctl show -p "$1" --value docker.service)" +%s 2> /dev/null
 }
 
-by_hand() { # ID: whether somebody has stopped it, or never started it. Only Docker's own file tells.
+by_hand() { # ID: whether somebody has stopped it, or never started it. Only Docker's own file shows that.
   config=$root/containers/$1/config.v2.json
   grep -q '"HasBeenStartedBefore":true' "$config" || return 0
   grep -q '"HasBeenManuallyStopped":true' "$config" || return 1
@@ -70,12 +71,11 @@ restart_engine() {
 
 # A container that ends while the store has no leader, as when all of a host stops at once, leaves its endpoint there,
 # and nobody else gets its name (seen at every third reboot of a leader's host). Where it is of this host it is taken
-# away, as the engine does it for a name that it has no container of. Peers are told that it is gone, or whoever gets
+# away, as the engine does it for a name that it has no container of. Peers learn that it is gone, or whoever gets
 # its address is dead to them (moby#52661).
 free() { # NAME NETWORK
   network=$(echo "$overlays" | while read -r id its; do [ "$its" != "$2" ] || echo "$id"; done)
-  OVERWEAVE_STORE=$(flag cluster-store) OVERWEAVE_TLS=$(certificate) OVERWEAVE_LEFT="$network $1" \
-    perl "$folder/boot-gossip.pl" "$own" || return
+  agent_with_store leave "$own" "$network" "$1" || return
   aside=$aside_prefix$1
   if docker rename "$1" "$aside"; then
     docker network disconnect -f "$2" "$1"
@@ -140,7 +140,7 @@ containers() { # OVERLAYS
   done < "$tried/list"
 }
 
-# The endpoints on the store's overlays of containers that run, as boot-gossip.pl takes them.
+# The endpoints on the store's overlays of containers that run, as boot-gossip.py takes them.
 endpoint='{{println $its.NetworkID $its.EndpointID $its.IPAddress $its.IPPrefixLen $its.MacAddress}}'
 joined() { # OVERLAYS
   timeout 60 docker ps -q --no-trunc |
@@ -155,57 +155,62 @@ flag() { # NAME: prints what the engine was started with
   pid=$(systemctl show -p MainPID --value docker.service)
   { tr '\0' '\n' < "/proc/$pid/cmdline" | sed -n "s/^--$1=//p"; } 2> /dev/null
 }
-certificate() { flag 'cluster-store-opt=kv\.certfile'; } # what the engine shows its store, if it uses HTTPS
+
+agent() { "$python" -I -S "$folder/boot-gossip.py" "$@"; }
+agent_with_store() { # ACTION, ARGUMENT...
+  [ "$python" ] || return
+  action=$1
+  shift
+  agent "$action" "$(flag cluster-store)" "$(flag 'cluster-store-opt=kv\.certfile')" "$@"
+}
 
 gossip() { # OVERLAYS, ADDRESS...
   these=$1
   shift
-  if ! command -v perl > /dev/null; then
-    [ "$unseen" ] || echo "nobody looks at the gossip: there is no perl; \`fab doctor\` does"
-    unseen=1
+  if [ ! "$python" ]; then
+    [ "$skipped" ] || echo "no Python 3.8 or later: skipped the repair of the gossip, of FDB entries and of names" \
+      "that stale endpoints hold; \`fab doctor\` checks them"
+    skipped=1
     return
   fi
-  OVERWEAVE_STORE= OVERWEAVE_TLS=
-  : > "$tried/joined"
-  # Once, when all that starts by itself has started.
+  # The containers are announced once, when all that starts by itself has started.
   if [ "$good" = 1 ]; then
-    OVERWEAVE_STORE=$(flag cluster-store) OVERWEAVE_TLS=$(certificate)
     joined "$these" > "$tried/joined"
+    agent_with_store merge "$@" < "$tried/joined"
+  else
+    agent merge "" "" "$@" < /dev/null
   fi
-  export OVERWEAVE_STORE OVERWEAVE_TLS
-  perl "$folder/boot-gossip.pl" "$@" < "$tried/joined"
   case $? in
   0) ;;
-  1) did=1 missing="$missing; the gossip was split" ;;
   2) missing="$missing; the engine takes no part in the gossip" ;;
-  *) missing="$missing; the gossip was not looked at" ;;
+  3) did=1 missing="$missing; the gossip was split" ;;
+  *) missing="$missing; the gossip could not be checked" ;;
   esac
 }
 
-# An engine that was told "vtep:<nil>" of a container (see boot-gossip.pl) makes the one half of its rows, and not the
-# other when it hears better: packets reach it as long as the kernel remembers where some came from, for minutes
-# (2 of 6 drills of five reboots). Where there is that half, the other is written.
-rows() { # OVERLAYS, ADDRESS...
+# An engine that got "vtep:<nil>" for a container (see boot-gossip.py) writes the neighbour entry, and no FDB entry
+# when it learns the VTEP: packets arrive only as long as the kernel remembers where some came from, for minutes
+# (2 of 6 drills of five reboots). Where there is such a neighbour entry, this writes the FDB entry.
+repair_fdb() { # OVERLAYS, ADDRESS...
   these=$1
   shift
-  OVERWEAVE_STORE=$(flag cluster-store) OVERWEAVE_TLS=$(certificate) OVERWEAVE_TELL=1 \
-    perl "$folder/boot-gossip.pl" "$@" > "$tried/peers" 2> /dev/null || return
+  agent_with_store list "$@" > "$tried/peers" 2> /dev/null || return
   echo "$these" | while read -r id name; do
     grep -q " $id " "$tried/peers" || continue
     space=$(ls -t "$spaces"/*-"$(echo "$id" | head -c 10)" 2> /dev/null | head -n 1)
     [ "$space" ] && nsenter --net="$space" ip neigh show nud permanent > "$tried/neigh" || continue
     nsenter --net="$space" bridge fdb show > "$tried/fdb"
-    while read -r vtep of endpoint address length mac; do
+    while read -r vtep of address mac; do
       device=$(sed -n "s/^$address dev \([^ ]*\) lladdr $mac .*/\1/p" "$tried/neigh")
       [ "$of" = "$id" ] && [ "$device" ] || continue
       grep -q "^$mac dev $device dst .*permanent" "$tried/fdb" && continue
       nsenter --net="$space" bridge fdb replace "$mac" dev "$device" dst "$vtep" self permanent &&
-        echo "wrote the forwarding row of $address on $name, which the engine had not: it leads to $vtep"
+        echo "wrote the missing FDB entry of $address on $name: it points to $vtep"
     done < "$tried/peers"
   done
 }
 
-did= good=0
+did= skipped= good=0
 while [ "$good" -lt 2 ]; do
   missing=
   if overlays=$(engine 2>&1) &&
@@ -225,10 +230,10 @@ while [ "$good" -lt 2 ]; do
   # Twice: others may be starting, too.
   if [ "$missing" ]; then good=0; else good=$((good + 1)); fi
   if [ "$(uptime)" -ge "$end" ]; then
-    echo "gave up after $patience s: ${missing#; }"
+    echo "gave up after $seconds s: ${missing#; }"
     exit 1
   fi
   sleep 2
 done
-[ "$swarm" ] || rows "$overlays" "$@"
+[ "$swarm" ] || repair_fdb "$overlays" "$@"
 [ "$did" ] && echo "all there" || echo "all there: nothing was to be done"

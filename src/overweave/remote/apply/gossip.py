@@ -8,11 +8,9 @@ from functools import partial
 
 from overweave.core.errors import DeadlineExceeded, OverweaveError
 from overweave.core.parallel import each
-from overweave.core.protocols import Reader
 from overweave.core.waiting import wait_until
 from overweave.remote.gossip.exchange import PORT, exchange, view
 from overweave.remote.gossip.islands import islands, remedies, unseen
-from overweave.remote.gossip.messages import Member
 from overweave.remote.steps.gossip import GOSSIP_SECONDS
 
 from .world import World
@@ -58,7 +56,7 @@ def join_gossip(addresses: Mapping[str, str], world: World) -> list[tuple[str, .
         missing_members = remedies(views)
         each(
             missing_members,
-            lambda name: _tell(world.writers[name], addresses[name], missing_members[name]),
+            lambda name: exchange(world.writers[name].stream(addresses[name], PORT), missing_members[name]),
             cancel=world.cancel,
         )
         return False
@@ -80,7 +78,3 @@ def _await_first_words(addresses: Mapping[str, str], world: World) -> None:
         for name, address in addresses.items():
             ask, left = partial(view, world.writers[name], address), end - world.clock.monotonic()
             wait_until(ask, what="", seconds=left, clock=world.clock, longest=0.1)
-
-
-def _tell(reader: Reader, address: str, members: tuple[Member, ...]) -> None:
-    exchange(reader.stream(address, PORT), members)

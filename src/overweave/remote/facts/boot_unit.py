@@ -14,11 +14,13 @@ from .question import Question
 UNIT = "overweave-boot.service"
 FOLDER = f"{STATE_FOLDER}/boot"
 SCRIPT = f"{FOLDER}/finish-boot.sh"
-GOSSIP = f"{FOLDER}/boot-gossip.pl"
+GOSSIP = f"{FOLDER}/boot-gossip.py"
+FORMER_GOSSIP = f"{FOLDER}/boot-gossip.pl"
+"""Earlier releases installed it."""
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
-FILES = (SCRIPT, GOSSIP, UNIT_FILE)
+FILES = (SCRIPT, GOSSIP, FORMER_GOSSIP, UNIT_FILE)
 LIMIT = 1 << 17
-"""How many bytes of a file are read. Those of Overweave have 10 KB."""
+"""How many bytes of a file are read. Those of Overweave have up to 25 KB."""
 
 
 def file_queries(paths: Sequence[str]) -> tuple[Query, ...]:

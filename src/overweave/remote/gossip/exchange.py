@@ -2,57 +2,35 @@
 
 from __future__ import annotations
 
-import contextlib
-import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager
 from ipaddress import IPv4Address
-from typing import TypeVar
 
+from overweave.agent.memberlist import PORT as PORT
+from overweave.agent.memberlist import SECONDS, Member, push_pull
 from overweave.core.errors import ConnectionProblem, GossipError, NoWayToPorts
 from overweave.core.protocols import Reader, Stream
 
 from .islands import View
-from .messages import Member, decode, encode
-
-T = TypeVar("T")
-
-PORT = 7946
-SECONDS = 5.0
-LIMIT = 2 << 20
-"""The most bytes of an answer. 25 engines need 6 KB."""
 
 
-def exchange(stream: Stream, tell: Iterable[Member] = ()) -> tuple[Member, ...]:
-    """Tell an engine of members, and get those that it knows. Without ``tell`` nothing changes.
-
-    Closes the stream. Raises `GossipError` if the engine gives no answer, or one that makes no sense.
-    """
-    with contextlib.closing(stream):
+@contextmanager
+def gossiping(stream: Stream) -> Iterator[Stream]:
+    """Closes the stream. Raises `GossipError` if the engine gives no answer, or one that makes no sense."""
+    with closing(stream):
         try:
-            return converse(stream, tell, decode)
+            yield stream
+        except TimeoutError as e:
+            raise GossipError(f"no gossip answer within {SECONDS:g} s") from e
         except (OSError, EOFError) as e:
-            raise GossipError(
-                f"no gossip answer within {SECONDS:g} s" if isinstance(e, TimeoutError) else f"gossip: {e}"
-            ) from e
+            raise GossipError(f"gossip: {e}") from e
+        except ValueError as e:
+            raise GossipError(f"the gossip answer {e}") from e
 
 
-def converse(stream: Stream, tell: Iterable[Member], read: Callable[[bytes], T | None]) -> T:
-    """Tell an engine of members, and ``read`` its answer. ``read`` returns None if it needs more bytes.
-
-    Raises `GossipError` if the answer has no end or breaks off, and the errors of the stream.
-    """
-    data = b""
-    deadline = time.monotonic() + SECONDS
-    stream.settimeout(SECONDS)
-    stream.sendall(encode(tell))
-    while (answer := read(data)) is None:
-        chunk = stream.recv(1 << 16)
-        if not chunk:
-            raise GossipError("the engine hung up in the middle of its gossip answer")
-        if len(data) > LIMIT or time.monotonic() > deadline:
-            raise GossipError("the gossip answer has no end")
-        data += chunk
-    return answer
+def exchange(stream: Stream, push: Iterable[Member] = ()) -> tuple[Member, ...]:
+    with gossiping(stream):
+        return push_pull(stream, push).members
 
 
 def view(reader: Reader, address: str) -> View | None:

@@ -1,13 +1,13 @@
-"""Finds out which engines see each other, and what to tell them so that all do. Pure."""
+"""Finds out which engines see each other, and what to push to them so that all do. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import IPv4Address
 
-from .messages import ALIVE, Member
+from overweave.agent.memberlist import Member
 
 
 @dataclass(frozen=True)
@@ -32,11 +32,7 @@ def unseen(views: Mapping[str, View]) -> dict[str, tuple[str, ...]]:
     """For each host, the others that it does not see alive. Hosts that see all are left out, so the result is
     empty if the gossip is whole."""
     missing = {
-        name: tuple(
-            other
-            for other, gossip_view in views.items()
-            if other != name and not view.sees(gossip_view.address)
-        )
+        name: tuple(peer for peer in views if peer != name and not view.sees(views[peer].address))
         for name, view in views.items()
     }
     return {name: others for name, others in missing.items() if others}
@@ -59,23 +55,10 @@ def islands(views: Mapping[str, View]) -> list[tuple[str, ...]]:
 
 
 def remedies(views: Mapping[str, View]) -> dict[str, tuple[Member, ...]]:
-    """For each host, the members that it misses and has to be told of, so that all see all.
-
-    Each member is described as it describes itself. If the receiver believes that a member is dead, only a
-    higher incarnation brings it back. The member hears of that, and answers with an even higher one
-    (memberlist, aliveNode: "if we are the node, refute").
-    """
+    """For each host, the members that it misses, as they describe themselves."""
     to_push = {}
     for name, others in unseen(views).items():
-        push = []
-        for other in others:
-            address = views[other].address
-            own = views[other].of(address)
-            if own is None:
-                continue
-            buried = views[name].of(address)
-            incarnation = max(own.incarnation, buried.incarnation + 1 if buried else 0)
-            push.append(replace(own, state=ALIVE, incarnation=incarnation))
-        if push:
-            to_push[name] = tuple(push)
+        selves = (views[other].of(views[other].address) for other in others)
+        if push := tuple(own.revived(views[name].of(own.address)) for own in selves if own):
+            to_push[name] = push
     return to_push

@@ -220,7 +220,7 @@ class RemoveFile(FileStep):
 @dataclass(frozen=True)
 class InstallUnit(FileStep):
     """Write the ``files`` of a systemd unit (text by path), and enable it. ``previous`` are the files that
-    exist now. ``folder`` holds nothing else."""
+    exist now; those that are no longer wanted are removed. ``folder`` holds nothing else."""
 
     unit: str
     files: Mapping[str, str] = field(repr=False)
@@ -232,11 +232,17 @@ class InstallUnit(FileStep):
 
     def change(self) -> Change:
         words = (word for file in self.files.items() for word in file)
-        return change_script(ENABLE_UNIT + START_UNIT, self.unit, *words)
+        script = ENABLE_UNIT + START_UNIT
+        if obsolete := sorted(self.previous.keys() - self.files.keys()):
+            # If the unit is running its former script, that would miss them.
+            script += f'rm -f {shlex.join(obsolete)}\nsystemctl --no-block try-restart "$unit"\n'
+        return change_script(script, self.unit, *words)
 
     def undo(self) -> Note:
         if self.previous:
-            return Note("file", write_back(self.previous) + "true\n")
+            new = sorted(self.files.keys() - self.previous.keys())
+            remove = f"rm -f {shlex.join(new)}\n" if new else ""
+            return Note("file", write_back(self.previous) + remove + "true\n")
         files = shlex.join([name for path in self.files for name in (path, f"{path}.new")])
         others = [basename(path) for path in self.files if path.startswith("/etc/systemd/system/")]
         units = shlex.join(dict.fromkeys([self.unit, *others]))

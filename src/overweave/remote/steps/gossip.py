@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from overweave.remote.gossip import events
-from overweave.remote.gossip.events import Left
+from overweave.remote.gossip.events import Left, announce_left
 from overweave.remote.gossip.exchange import PORT
 
 from .base import BaseStep, HostStep, no_undo, some
@@ -71,7 +70,7 @@ class TellLeft(HostStep):
         return f"tell the engine that {who} at {self.gone[0].vtep} {'are' if self.gone[1:] else 'is'} gone"
 
     def run(self, world: World) -> None:
-        events.tell(lambda: world.writers[self.host].stream(self.address, PORT), self.gone)
+        announce_left(lambda: world.writers[self.host].stream(self.address, PORT), self.gone)
 
     undo = no_undo("the next run goes on with the removal")
 

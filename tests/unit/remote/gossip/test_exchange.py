@@ -7,9 +7,9 @@ from ipaddress import IPv4Address
 import pytest
 from tests.contract.gossip import GossipStream, Memberlist
 
+from overweave.agent.memberlist import LIMIT, SECONDS, encode
 from overweave.core.errors import GossipError
-from overweave.remote.gossip.exchange import LIMIT, SECONDS, exchange
-from overweave.remote.gossip.messages import encode
+from overweave.remote.gossip.exchange import exchange
 
 
 class Scripted:
@@ -52,8 +52,8 @@ def test_nothing_is_told_where_only_a_look_is_asked_for():
 @pytest.mark.parametrize(
     ("says", "message"),
     [
-        ([b""], "the engine hung up in the middle of its gossip answer"),
-        ([encode(())[:5], b""], "the engine hung up in the middle of its gossip answer"),
+        ([b""], "the gossip answer breaks off: the engine hung up"),
+        ([encode(())[:5], b""], "the gossip answer breaks off: the engine hung up"),
         ([TimeoutError("timed out")], "no gossip answer within 5 s"),
         (
             [ConnectionResetError(104, "Connection reset by peer")],

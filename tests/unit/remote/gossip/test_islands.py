@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.contract.gossip import Memberlist
 
+from overweave.agent.memberlist import ALIVE, Member
 from overweave.remote.gossip.islands import View, islands, remedies, unseen
-from overweave.remote.gossip.messages import ALIVE, Member
 
 DEAD = 2
 

@@ -10,6 +10,7 @@ import pytest
 from tests.golden.test_plans import deployed
 from tests.unit.remote.facts.lost import NETWORK, SEGMENT, VTEPS, hosts, tree
 
+from overweave.agent.memberlist import Member
 from overweave.backends.cluster_store.rebuild.plan import rebuild
 from overweave.remote.facts.store import address_mask
 from overweave.remote.facts.store import record_keys as keys
@@ -17,7 +18,6 @@ from overweave.remote.facts.store import records as store_records
 from overweave.remote.facts.store.record_keys import Overlay
 from overweave.remote.facts.store.remembered import Remembered
 from overweave.remote.gossip.islands import View
-from overweave.remote.gossip.messages import Member
 
 OTHER = "b" * 64
 SHORT = NETWORK[:12]

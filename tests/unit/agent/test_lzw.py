@@ -8,9 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.core.errors import GossipError
-from overweave.remote.gossip import lzw
-from overweave.remote.gossip.lzw import decompress
+from overweave.agent import lzw
+from overweave.agent.lzw import decompress
 
 from .lzw_encoder import CLEAR, END, codes, compress, pack
 
@@ -53,18 +52,18 @@ def test_a_code_that_is_defined_by_itself():
 @pytest.mark.parametrize(
     ("data", "message"),
     [
-        (b"", "the gossip answer breaks off"),
-        (b"\0", "the gossip answer breaks off"),
-        (compress(b"hello")[:-2], "the gossip answer breaks off"),
-        (pack([(258, 9), (END, 9)]), "the gossip answer is not LZW"),
-        (pack([(97, 9), (300, 9), (END, 9)]), "the gossip answer is not LZW"),
-        (pack([(97, 9), (CLEAR, 9), (258, 9), (END, 9)]), "the gossip answer is not LZW"),
+        (b"", "breaks off"),
+        (b"\0", "breaks off"),
+        (compress(b"hello")[:-2], "breaks off"),
+        (pack([(258, 9), (END, 9)]), "is not LZW"),
+        (pack([(97, 9), (300, 9), (END, 9)]), "is not LZW"),
+        (pack([(97, 9), (CLEAR, 9), (258, 9), (END, 9)]), "is not LZW"),
     ],
 )
 def test_what_is_no_stream_is_refused(data, message):
-    with pytest.raises(GossipError) as caught:
+    with pytest.raises(ValueError, match=message) as caught:
         decompress(data)
-    assert caught.value.message == message
+    assert str(caught.value) == message
 
 
 def test_what_unpacks_without_end_is_refused():
@@ -72,13 +71,13 @@ def test_what_unpacks_without_end_is_refused():
     table = [(97, 9)] + [(257 + n, max(9, (257 + n).bit_length())) for n in range(1, 3837)]
     bomb = pack([*table, (CLEAR, 12)] * (lzw.LIMIT // 7_000_000 + 1))
     assert len(bomb) < 20_000
-    with pytest.raises(GossipError, match=r"^the gossip answer has no end\n  -> "):
+    with pytest.raises(ValueError, match=r"^has no end$"):
         decompress(bomb)
 
 
 @given(st.binary(max_size=300))
-def test_hostile_bytes_give_bytes_or_an_error_of_the_tree(data):
+def test_hostile_bytes_give_bytes_or_a_value_error(data):
     try:
         assert isinstance(decompress(data), bytes)
-    except GossipError:
+    except ValueError:
         return

@@ -3,41 +3,43 @@
 from __future__ import annotations
 
 import itertools
+import shutil
+import subprocess
+import sys
 
 import pytest
-from tests.contract.fakes import FakeClock
 from tests.unit.remote.facts.streams import Place
 
 from overweave.core.errors import ConnectionProblem, Interrupted
 from overweave.core.parallel import Cancel
-from overweave.remote.perl_program import SEND_SECONDS, Program
+from overweave.remote.agent import FIND_PYTHON, SEND_SECONDS, Program, bundle
 
 
 class Lines(list):
     """A report that keeps what it is told."""
 
-    line = list.append
+    read = list.append
 
 
 def program(place, **more):
-    made = Program(place, "pair-agent.pl", ("role", "token"), Lines(), limit=1 << 20, **more)
+    made = Program(place, "path_mtu", "t", (1, 51820), Lines(), seconds=9, **more)
     return made, made.report
 
 
 def talk(*chunks, seconds=5, cancel=None):
     place = Place(*chunks)
     made, lines = program(place)
-    return made, lines, made.listen(lambda said: b"ready" in said, seconds, place.clock, cancel or Cancel())
+    return made, lines, made.listen(lambda said: ["ready"] in said, seconds, place.clock, cancel or Cancel())
 
 
 def test_lines_come_in_pieces_and_with_noise_around_them():
-    _, lines, came = talk(b"Last login: today\r\nrea", TimeoutError(), b"dy\nmore")
+    _, lines, came = talk(b"Last login: today\r\nt rea", TimeoutError(), b"dy\nmore")
     assert came
-    assert lines == [b"Last login: today\r", b"ready"]
+    assert lines == [["ready"]]
 
 
 def test_a_line_without_its_end_is_none():
-    _, lines, came = talk(b"ready")
+    _, lines, came = talk(b"t ready")
     assert not came
     assert lines == []
 
@@ -49,7 +51,7 @@ def test_a_program_that_says_nothing_is_given_up_after_its_time():
 
 
 def test_a_program_that_ends_is_noticed():
-    made, _, came = talk(b"sh: 1: perl: not found\n")
+    made, _, came = talk(b"sh: 1: nsenter: not found\n")
     assert not came
     assert made.ended
 
@@ -102,11 +104,36 @@ def test_closing_twice_and_a_stream_that_can_not_be_closed():
     assert not place.said.open
 
 
-def test_its_text_and_words_go_as_arguments_in_the_namespace_that_was_asked_for():
+def test_its_text_goes_by_standard_input_and_its_words_as_arguments():
     place = Place()
     program(place, namespace="/proc/7/ns/net")
-    namespace, text, *words = place.command.words[4:]
-    assert (namespace, words) == ("/proc/7/ns/net", ["role", "token"])
-    assert "sub checksum" in text
-    assert "sub open_vxlan" in text
-    assert isinstance(place.clock, FakeClock)
+    namespace, _, *words = place.command.words[4:]
+    assert place.command.stdin == bundle("path_mtu").encode()
+    assert (namespace, words) == ("/proc/7/ns/net", ["9", str(len(place.command.stdin)), "t", "1", "51820"])
+
+
+def test_a_host_without_python_says_so(tmp_path):
+    place = Place()
+    program(place)
+    for name in ("sh", "cat"):
+        (tmp_path / name).symlink_to(shutil.which(name))
+    said = subprocess.check_output(place.command.words, input=b"", env={"PATH": str(tmp_path)})
+    made, lines, came = talk(said, TimeoutError())
+    assert (made.no_python, made.ended, lines, came) == (True, True, [], False)
+
+
+@pytest.mark.parametrize(
+    ("programs", "found"),
+    [
+        ({}, ""),
+        ({"python3": sys.executable}, "python3"),
+        ({"python3": "/bin/false"}, ""),
+        ({"python3": "/bin/false", "python3.6": "/bin/false", "python3.9": sys.executable}, "python3.9"),
+    ],
+    ids=["none", "current", "too old", "too old, and a later one"],
+)
+def test_the_python_that_a_host_uses(tmp_path, programs, found):
+    for name, target in programs.items():
+        (tmp_path / name).symlink_to(target)
+    words = ("/bin/sh", "-c", f'{FIND_PYTHON}printf %s "$python"')
+    assert subprocess.check_output(words, env={"PATH": str(tmp_path)}, text=True) == found

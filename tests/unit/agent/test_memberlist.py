@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.core.errors import GossipError
-from overweave.remote.gossip.messages import MAX_NODES, Member, decode, encode
+from overweave.agent.memberlist import MAX_NODES, Member, decode, encode
+from overweave.agent.msgpack import Truncated
 
 from .lzw_encoder import compress
 
@@ -54,15 +54,15 @@ MEMBERS = st.lists(
 
 
 def test_the_captured_answer_of_a_real_engine():
-    assert decode(CAPTURED) == tuple(
+    assert decode(CAPTURED).members == tuple(
         Member(f"host{n}", IPv4Address(f"10.96.0.1{n}"), 7946, 1, 0, b"\xff\x80", VERSIONS) for n in (2, 1, 3)
     )
 
 
 @given(MEMBERS)
 def test_what_is_encoded_is_decoded(members):
-    assert decode(encode(members)) == tuple(members)
-    assert decode(compressed(encode(members))) == tuple(members)
+    assert decode(encode(members)).members == tuple(members)
+    assert decode(compressed(encode(members))).members == tuple(members)
 
 
 def test_a_question_is_as_memberlist_writes_it():
@@ -74,11 +74,12 @@ def test_the_user_state_behind_the_members_is_left_alone():
     assert decode(data) == decode(compressed(data)) == decode(push_pull(GOOD))
 
 
-@pytest.mark.parametrize("data", [CAPTURED, encode(decode(CAPTURED))], ids=["compressed", "plain"])
+@pytest.mark.parametrize("data", [CAPTURED, encode(decode(CAPTURED).members)], ids=["compressed", "plain"])
 def test_an_answer_is_read_byte_by_byte_and_once_it_is_whole_not_before(data):
     whole = decode(data)
     for length in range(len(data)):
-        assert decode(data[:length]) is None
+        with pytest.raises(Truncated):
+            decode(data[:length])
     assert decode(data) == whole
 
 
@@ -86,65 +87,68 @@ def test_an_answer_is_read_byte_by_byte_and_once_it_is_whole_not_before(data):
 def test_an_answer_that_breaks_off_inside_its_compressed_part_is_an_error(members, data):
     inner = encode(members)
     cut = data.draw(st.integers(0, len(inner) - 1))
-    with pytest.raises(GossipError):
+    with pytest.raises(ValueError, match=r"breaks off|another kind"):
         decode(compressed(inner[:cut]))
 
 
-ADDRESS = "a member of the gossip answer has no name or no address"
-NUMBERS = "a member of the gossip answer has no port, incarnation or state"
+COUNTS = "has no count of members, or no size of its state"
+ADDRESS = "has a member without name or address"
+NUMBERS = "has a member without port, incarnation or state"
 
 
 @pytest.mark.parametrize(
     ("data", "message"),
     [
-        (b"\x01", "the gossip answer has the unknown kind 1"),
-        (b"HTTP/1.1 400 Bad Request", "the gossip answer has the unknown kind 72"),
-        (b"\x06" + pack([1]), "the gossip answer is not made of maps"),
-        (b"\x06\xc1", "the gossip answer is not msgpack"),
-        (b"\x06" + b"\x91" * 3000 + b"\x01", "the gossip answer is not msgpack"),
-        (b"\x06" + pack({1: 2})[:-2] + b"\x91\x01\x01", "the gossip answer is not msgpack"),
-        (push_pull(header={}), "the gossip answer has no count of members"),
-        (push_pull(header={"Nodes": -1}), "the gossip answer has no count of members"),
-        (push_pull(header={"Nodes": MAX_NODES + 1}), "the gossip answer has no count of members"),
-        (push_pull(header={"Nodes": "1"}), "the gossip answer has no count of members"),
-        (push_pull(3), "the gossip answer is not made of maps"),
+        (b"\x01", "has the unknown kind 1"),
+        (b"HTTP/1.1 400 Bad Request", "has the unknown kind 72"),
+        (b"\x06" + pack([1]), "is not made of maps"),
+        (b"\x06\xc1", "is not msgpack"),
+        (b"\x06" + b"\x91" * 3000 + b"\x01", "is not msgpack"),
+        (
+            push_pull(GOOD | {"Port": 1 << 16}),
+            "has a member whose port, incarnation or state is out of range",
+        ),
+        (push_pull(header={}), COUNTS),
+        (push_pull(header={"Nodes": -1}), COUNTS),
+        (push_pull(header={"Nodes": MAX_NODES + 1}), COUNTS),
+        (push_pull(header={"Nodes": "1"}), COUNTS),
+        (push_pull(3), "is not made of maps"),
         (push_pull({}), ADDRESS),
         (push_pull(GOOD | {"Name": 1}), ADDRESS),
         (push_pull(GOOD | {"Addr": b"12345"}), ADDRESS),
         (push_pull(GOOD | {"Port": None}), NUMBERS),
         (push_pull(GOOD | {"Incarnation": "1"}), NUMBERS),
         (push_pull(GOOD | {"State": b""}), NUMBERS),
-        (push_pull(GOOD | {"Meta": 7}), "a member of the gossip answer has odd data"),
-        (push_pull(GOOD | {"Vsn": [1, 5]}), "a member of the gossip answer has odd data"),
-        (b"\x09" + pack({"Algo": 0}), "the gossip answer has no compressed part"),
-        (compressed(b""), "the gossip answer is of another kind"),
-        (compressed(compressed(push_pull(GOOD))), "the gossip answer is of another kind"),
-        (compressed(push_pull(GOOD)[:-1]), "the gossip answer breaks off"),
-        (b"\x09" + pack({"Buf": b"\xff\xff"}), "the gossip answer is not LZW"),
+        (push_pull(GOOD | {"Meta": 7}), "has a member with odd data"),
+        (push_pull(GOOD | {"Vsn": [1, 5]}), "has a member with odd data"),
+        (b"\x09" + pack({"Algo": 0}), "has no compressed part"),
+        (compressed(b""), "is of another kind"),
+        (compressed(compressed(push_pull(GOOD))), "is of another kind"),
+        (compressed(push_pull(GOOD)[:-1]), "breaks off"),
+        (b"\x09" + pack({"Buf": b"\xff\xff"}), "is not LZW"),
     ],
 )
 def test_what_is_no_answer_is_refused(data, message):
-    with pytest.raises(GossipError) as caught:
+    with pytest.raises(ValueError, match=f"^{message}$"):
         decode(data)
-    assert caught.value.message == message
 
 
 def test_an_ipv4_address_in_its_long_form():
     long = bytes(10) + b"\xff\xff" + bytes((10, 0, 0, 1))
-    assert decode(push_pull(GOOD | {"Addr": long}))[0].address == IPv4Address("10.0.0.1")
+    assert decode(push_pull(GOOD | {"Addr": long})).members[0].address == IPv4Address("10.0.0.1")
 
 
 def test_a_name_that_is_no_utf8_is_kept_readable():
-    assert decode(push_pull(GOOD | {"Name": b"h\xff"}))[0].name == "h\ufffd"
+    assert decode(push_pull(GOOD | {"Name": b"h\xff"})).members[0].name == "h\ufffd"
 
 
 @given(st.binary(max_size=200).map(lambda b: b"\x06" + b) | st.binary(max_size=200))
-def test_hostile_bytes_give_members_nothing_or_an_error_of_the_tree(data):
+def test_hostile_bytes_give_members_or_a_known_error(data):
     try:
         found = decode(data)
-    except GossipError:
+    except (ValueError, Truncated):
         return
-    assert found is None or all(isinstance(m, Member) for m in found)
+    assert all(isinstance(m, Member) for m in found.members)
 
 
 @given(st.data())
@@ -154,7 +158,7 @@ def test_a_flipped_byte_of_a_real_answer_breaks_nothing(data):
         flipped[at] = data.draw(st.integers(0, 255))
     try:
         decode(bytes(flipped))
-    except GossipError:
+    except (ValueError, Truncated):
         return
 
 
@@ -166,7 +170,7 @@ def test_a_flipped_byte_of_a_real_answer_breaks_nothing(data):
 def test_a_few_bytes_that_announce_much_take_no_memory(data):
     tracemalloc.start()
     try:
-        with contextlib.suppress(GossipError):
+        with contextlib.suppress(Truncated):
             decode(data)
         peak = tracemalloc.get_traced_memory()[1]
     finally:

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from overweave.core.errors import GossipError
-
 CLEAR, END, FIRST, WIDEST = 256, 257, 258, 12
 LIMIT = 4 << 20
 """The most bytes of an unpacked message. 25 engines need 6 KB."""
 
 
 def decompress(data: bytes) -> bytes:
-    """Raises `GossipError` if the data are no such stream."""
+    """Raises `ValueError`, whose text continues "the answer …"."""
     out = bytearray()
     table: list[bytes] = []
     previous = b""
@@ -35,7 +33,7 @@ def decompress(data: bytes) -> bytes:
         elif code - FIRST == len(table) and previous:
             entry = previous + previous[:1]
         else:
-            raise GossipError("the gossip answer is not LZW")
+            raise ValueError("is not LZW")
         # A full table stays as it is until the next clear code.
         if previous and len(table) + FIRST < 1 << WIDEST:
             table.append(previous + entry[:1])
@@ -44,5 +42,5 @@ def decompress(data: bytes) -> bytes:
         previous = entry
         out += entry
         if len(out) > LIMIT:
-            raise GossipError("the gossip answer has no end")
-    raise GossipError("the gossip answer breaks off")
+            raise ValueError("has no end")
+    raise ValueError("breaks off")
