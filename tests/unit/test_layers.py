@@ -26,11 +26,8 @@ MOST = 12
 """Entries of the package's root: each is a subject that a user would name."""
 
 EDGE = {
-    "paramiko": ("remote/ssh/", "remote/clients/"),
+    "paramiko": ("remote/ssh/",),
     "docker": ("remote/clients/",),
-    "consul": ("remote/clients/",),
-    "requests": ("remote/clients/",),
-    "urllib3": ("remote/clients/",),
     "fabric": ("remote/ssh/", "cli/", "overlay/session"),
     "invoke": ("remote/ssh/", "cli/"),
     "yaml": ("inventory/",),

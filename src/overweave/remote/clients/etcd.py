@@ -2,37 +2,24 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterator, Mapping
-from urllib.parse import quote, urlsplit
+from urllib.parse import urlencode, urlsplit
 
-import requests
-
-from overweave.core.errors import ConnectionProblem, NoWayToPorts, StoreError
-from overweave.core.printable import one_line
+from overweave.core.errors import StoreError
 from overweave.core.protocols import Json, Recorder, unrecorded
+from overweave.remote.facts.parsing import NONSENSE
 
-from .http import NOWHERE, OpenStream, StreamAdapter, StreamSession, recorded
+from .http import ErrorStatus, OpenStream, Response
+from .store import SECONDS as SECONDS
+from .store import StoreClient
 
-SECONDS = 10
 NOT_THERE, DIFFERS, EXISTS = 100, 101, 105
 """Error codes of the v2 API."""
+MEMBERS = "/v2/members"
 
 
-class _Answered(StoreError):
-    """An error that etcd answered. ``index`` is the store's, 0 if unknown."""
-
-    def __init__(self, message: str, code: int, index: int = 0) -> None:
-        super().__init__(message)
-        self.code, self.index = code, index
-
-
-class EtcdHttp:
-    """``where`` names the store in errors, as in ``etcd on host1``. ``logs`` is the command that shows its
-    log.
-
-    All reads need a quorum. Keys have no slash at either end, even if the request had one.
-    """
+class EtcdHttp(StoreClient):
+    """All reads need a quorum. Keys have no slash at either end, even if the request had one."""
 
     def __init__(
         self,
@@ -41,18 +28,16 @@ class EtcdHttp:
         record: Recorder = unrecorded,
         logs: str = "docker logs etcd",
     ) -> None:
-        self._session = StreamSession(StreamAdapter(open_stream, timeout=SECONDS))
-        self._where, self._record, self._logs = where, record, logs
+        super().__init__(open_stream, where, record, logs)
 
     def leader(self) -> str:
         try:
             with self._call("reading the leader"):
                 # A server may name a leader that is gone, but only a quorum with a leader is healthy.
-                if self._ask("get", "/health").get("health") not in ("true", True):
+                if self._get("/health").get("health") not in ("true", True):
                     return ""
-                leader = self._ask("get", "/v2/stats/self")["leaderInfo"]["leader"]
-                members = self._ask("get", "/v2/members")["members"]
-                urls = next(member["peerURLs"] for member in members if member["id"] == leader)
+                leader = self._get("/v2/stats/self")["leaderInfo"]["leader"]
+                urls = next(one["peerURLs"] for one in self._get(MEMBERS)["members"] if one["id"] == leader)
                 return urlsplit(str(urls[0])).netloc
         except StoreError:
             return ""
@@ -62,70 +47,59 @@ class EtcdHttp:
 
     def tree(self, prefix: str) -> dict[str, bytes]:
         with self._call(f"reading all of {prefix}"):
-            try:
-                found = self._ask("get", _path(prefix), {"recursive": "true", "quorum": "true"})
-            except _Answered as e:
-                if e.code == NOT_THERE:
-                    return {}
-                raise
-            return dict(_leaves(found["node"]))
+            answer = self._read(prefix, recursive="true")
+            return dict(_leaves(answer.json()["node"])) if answer.ok else {}
 
     def dump(self, prefix: str) -> Json:
         with self._call(f"reading all of {prefix} with its indices"):
-            try:
-                answer = self._answer("get", _path(prefix), {"recursive": "true", "quorum": "true"})
-            except _Answered as e:
-                if e.code == NOT_THERE:
-                    return {"index": e.index, "node": None}
-                raise
+            answer = self._read(prefix, recursive="true")
+            if not answer.ok:
+                return {"index": int(answer.json().get("index", 0)), "node": None}
             return {"index": int(answer.headers["X-Etcd-Index"]), "node": answer.json()["node"]}
 
     def members(self) -> list[Json]:
         with self._call("listing the servers"):
-            return list(self._ask("get", "/v2/members")["members"])
+            return list(self._get(MEMBERS)["members"])
 
     def add_member(self, url: str) -> None:
         with self._call(f"adding the server at {url}"):
-            self._answer("post", "/v2/members", sent={"peerURLs": [url]})
+            self._http.request("POST", MEMBERS, body={"peerURLs": [url]}, seconds=SECONDS)
 
     def move_member(self, id_: str, url: str) -> None:
         with self._call(f"moving server {id_} to {url}"):
-            self._answer("put", f"/v2/members/{quote(id_, safe='')}", sent={"peerURLs": [url]})
+            self._http.request("PUT", f"{MEMBERS}/{id_}", body={"peerURLs": [url]}, seconds=SECONDS)
 
     def remove_member(self, id_: str) -> None:
         with self._call(f"removing server {id_}"):
-            self._answer("delete", f"/v2/members/{quote(id_, safe='')}")
+            self._http.request("DELETE", f"{MEMBERS}/{id_}", seconds=SECONDS)
 
     def server(self) -> Json:
         with self._call("reading the server's state"):
-            stats = dict(self._ask("get", "/v2/stats/self"))
+            stats = dict(self._get("/v2/stats/self"))
             try:
-                health = self._ask("get", "/health").get("health")
-            except _Answered:
+                health = self._get("/health").get("health")
+            except ErrorStatus:
                 # An unhealthy server answers 503.
                 health = "false"
             # The headers of any answer about keys have raft's progress, and the root always exists.
-            raft = self._answer("get", "/v2/keys/").headers
+            raft = self._http.request("GET", _path(""), seconds=SECONDS).headers
             return stats | {
                 "health": health,
-                "version": self._ask("get", "/version")["etcdserver"],
+                "version": self._get("/version")["etcdserver"],
                 "term": int(raft["X-Raft-Term"]),
                 "index": int(raft["X-Raft-Index"]),
             }
 
     def get(self, key: str) -> bytes | None:
         with self._call(f"reading {key}"):
-            try:
-                found = self._ask("get", _path(key), {"quorum": "true"})["node"]
-            except _Answered as e:
-                if e.code == NOT_THERE:
-                    return None
-                raise
-            return None if found.get("dir") else str(found.get("value") or "").encode()
+            answer = self._read(key)
+            if not answer.ok or (found := answer.json()["node"]).get("dir"):
+                return None
+            return str(found.get("value") or "").encode()
 
     def put(self, key: str, value: bytes) -> None:
         with self._call(f"writing {key}"):
-            self._ask("put", _path(key), data={"value": value.decode()})
+            self._write(key, value, {})
 
     def swap(self, key: str, old: bytes | None, new: bytes | None) -> bool:
         if old is None and new is None:
@@ -135,71 +109,51 @@ class EtcdHttp:
                 condition = {"prevExist": "false"} if old is None else {"prevValue": old.decode()}
                 if old == b"":
                     # etcd compares with no empty value (error 201).
-                    found = self._ask("get", _path(key), {"quorum": "true"})["node"]
+                    found = self._get(_path(key), quorum="true")["node"]
                     if found.get("dir") or found.get("value"):
                         return False
                     condition = {"prevIndex": str(found["modifiedIndex"])}
-                if new is None:
-                    self._ask("delete", _path(key), condition)
-                else:
-                    self._ask("put", _path(key), condition, data={"value": new.decode()})
-            except _Answered as e:
-                if e.code in (NOT_THERE, DIFFERS, EXISTS):
+                self._write(key, new, condition)
+            except ErrorStatus as e:
+                if _error(e.response)[0] in (NOT_THERE, DIFFERS, EXISTS):
                     return False
                 raise
             return True
 
-    @contextlib.contextmanager
-    def _call(self, doing: str) -> Iterator[None]:
-        with recorded(self._record, "", f"{self._where}: {doing}"):
-            try:
-                yield
-            except _Answered as e:
-                raise _Answered(f"{self._where}: {doing}: {e.message}", e.code, e.index) from e
-            except (ValueError, TypeError, LookupError, AttributeError, RecursionError, StopIteration) as e:
-                # This comes first, since the error of requests for an answer without JSON is a ValueError,
-                # too.
-                why = f"{type(e).__name__}: {one_line(e, 200)}"
-                raise StoreError(f"{self._where}: {doing}: the answer can't be read: {why}") from e
-            except NoWayToPorts:
-                raise
-            except (requests.exceptions.RequestException, ConnectionProblem, OSError, EOFError) as e:
-                raise StoreError(
-                    f"{self._where}: {doing}: no answer", hint=f"see `{self._logs}` on its host"
-                ) from e
+    def _reason(self, refusal: Response) -> str:
+        return _error(refusal)[1]
 
-    def _ask(
-        self,
-        method: str,
-        path: str,
-        parameters: Mapping[str, str] | None = None,
-        data: Mapping[str, str] | None = None,
-    ) -> Json:
-        return self._answer(method, path, parameters, data).json()
+    def _get(self, path: str, **query: str) -> Json:
+        return self._http.request("GET", path, query, seconds=SECONDS).json()
 
-    def _answer(
-        self,
-        method: str,
-        path: str,
-        parameters: Mapping[str, str] | None = None,
-        data: Mapping[str, str] | None = None,
-        sent: Json | None = None,
-    ) -> requests.Response:
-        answer = self._session.request(
-            method, f"http://{NOWHERE}{path}", params=parameters, data=data, json=sent, timeout=SECONDS
-        )
-        if answer.ok:
-            return answer
+    def _read(self, key: str, **query: str) -> Response:
+        """The answer is not ``ok`` if the key does not exist."""
         try:
-            error = answer.json()
-            code, text, index = int(error["errorCode"]), error.get("message"), int(error.get("index", 0))
-        except (ValueError, TypeError, LookupError, AttributeError):
-            code, text, index = 0, answer.content.decode(errors="replace").strip(), 0
-        raise _Answered(f"status {answer.status_code}: {one_line(text, 200)}", code, index)
+            return self._http.request("GET", _path(key), query | {"quorum": "true"}, seconds=SECONDS)
+        except ErrorStatus as e:
+            if _error(e.response)[0] == NOT_THERE:
+                return e.response
+            raise
+
+    def _write(self, key: str, value: bytes | None, condition: Mapping[str, str]) -> None:
+        """None deletes the key."""
+        method = "DELETE" if value is None else "PUT"
+        form = None if value is None else urlencode({"value": value.decode()}).encode()
+        headers = {"Content-Type": "application/x-www-form-urlencoded"}
+        self._http.request(method, _path(key), condition, form, headers=headers, seconds=SECONDS).json()
+
+
+def _error(refusal: Response) -> tuple[int, str]:
+    """etcd's code and message; 0 and the whole text if the answer has none."""
+    try:
+        error = refusal.json()
+        return int(error["errorCode"]), str(error.get("message"))
+    except NONSENSE:
+        return 0, refusal.text
 
 
 def _path(key: str) -> str:
-    return f"/v2/keys/{quote(key.strip('/'))}"
+    return f"/v2/keys/{key.strip('/')}"
 
 
 def _leaves(node: Json) -> Iterator[tuple[str, bytes]]:
