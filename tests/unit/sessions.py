@@ -58,7 +58,7 @@ class Answering:
         there = {"family": "inet", "local": self.reached_at, "prefixlen": 24, "scope": "global"}
         route = {"dst": "10.0.0.0/24", "dev": "eth0", "prefsrc": self.reached_at}
         told = {
-            "-p LoadState": SHOWN,
+            'echo "$overweave_unit"': SHOWN,
             "systemctl cat": DOCKER_CE,
             "uname -n": f"{self.host.name}\nid of {self.host.name}\n",
             "ip -json -4 address": json.dumps([{"ifname": "eth0", "mtu": 1500, "addr_info": [there]}]),

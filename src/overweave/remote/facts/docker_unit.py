@@ -23,14 +23,15 @@ DROP_IN = f"{DROP_IN_FOLDER}/zz-overweave.conf"
 FORMER_DROP_IN = f"{DROP_IN_FOLDER}/90-overweave.conf"
 """What earlier versions wrote. It stays until it has to change."""
 
-_PID = f': "${{overweave_pid=$(systemctl show -p MainPID --value {UNIT} 2> /dev/null)}}"'
+_STATE = "LoadState,ActiveState,MainPID,ExecMainStartTimestampMonotonic"
+_SHOW = f': "${{overweave_unit=$(systemctl show {UNIT} -p {_STATE} 2> /dev/null)}}"'
+_PID = "pid=${overweave_unit#*MainPID=}; pid=${pid%%[!0-9]*}"
 
 
 def query_engine_process(text: str, *arguments: str, private: bool = False) -> Query:
-    """As `query_script`, with the id of the engine's process in ``$pid``; 0 while it is down."""
-    return replace(
-        query_script(f"{_PID}; pid=$overweave_pid\n{text}", *arguments, private=private), shared=_PID
-    )
+    """As `query_script`, with the id of the engine's process in ``$pid``, 0 while it is down, and its unit's
+    state in ``$overweave_unit``. All such queries of a round trip share one `systemctl`."""
+    return replace(query_script(f"{_SHOW}; {_PID}\n{text}", *arguments, private=private), shared=_SHOW)
 
 
 NAMESPACES = """\
@@ -47,14 +48,14 @@ The host's is that of process 1, because the engine's first thread may be one th
 NAMESPACES_AGAIN = query_engine_process("sleep 0.5\n" + NAMESPACES)
 
 QUERIES = (
-    query("systemctl", "show", UNIT, "-p", "LoadState,ActiveState,MainPID,ExecMainStartTimestampMonotonic"),
+    query_engine_process('echo "$overweave_unit"'),
     query("systemctl", "cat", UNIT),
     query_file('cat "$1"', FORMER_DROP_IN),
     query_file('cat "$1"', DROP_IN),
     query_engine_process('cat "/proc/$pid/cmdline" 2>/dev/null'),
     query_engine_process(NAMESPACES),
     # The variables that EnvironmentFile= passes to ExecStart, such as $DOCKER_OPTS in Debian's unit.
-    query_script('cat /etc/default/docker /etc/sysconfig/docker 2>/dev/null | grep -v "^ *#"; true'),
+    query("grep", "-hsv", "^ *#", "/etc/default/docker", "/etc/sysconfig/docker"),
 )
 
 STORE_FLAG = "--cluster-store="

@@ -31,7 +31,10 @@ NOBODYS = frozenset({PROBE_LABEL, SPEC_LABEL, SWARMS})
 """The labels of containers that no user started."""
 DOCKERD_QUERIES = (
     # A running engine reports its version itself, and starting the binary takes 0.1 s.
-    query_script("command -v dockerd >/dev/null || exit; systemctl -q is-active docker || dockerd --version"),
+    query_engine_process(
+        "command -v dockerd >/dev/null || exit\n"
+        "case $overweave_unit in *ActiveState=active*) ;; *) dockerd --version ;; esac"
+    ),
     # An engine that runs with Consul supports it, and all builds that have Consul have etcd.
     query_engine_process('grep -qs -- --cluster-store=consul: "/proc/$pid/cmdline" && echo consul etcd'),
 )

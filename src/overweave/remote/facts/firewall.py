@@ -22,13 +22,13 @@ have to fit into `ssh.exchange.OUTPUT_LIMIT`."""
 # A variant without a program of its own is plain iptables, or is missing.
 _SAVE = """\
 save() { # iptables or ip6tables, and the variant
-  [ "$2" = nft ] || grep -qs . "/proc/net/${1%tables}_tables_names" || return 0
+  [ "$2" = nft ] || read -r _ 2>/dev/null < "/proc/net/${1%tables}_tables_names" || return 0
   if command -v "$1-$2-save" >/dev/null; then "$1-$2-save"
   elif iptables -V | grep -q nf_tables; then test "$2" != nft || "$1-save"
   else test "$2" != legacy || "$1-save"
   fi
 }
-[ "$2" = legacy ] || iptables -V | grep -q nf_tables || test -e /sys/module/nf_tables || exit 0
+[ "$2" = legacy ] || test -e /sys/module/nf_tables || iptables -V | grep -q nf_tables || exit 0
 { save iptables "$2"; echo "$3"; save ip6tables "$2"; } | head -c "$1"
 """
 _IPV6 = "# The rules of ip6tables"

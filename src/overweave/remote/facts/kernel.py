@@ -33,28 +33,29 @@ unshare -n sh -c 'while [ $# -gt 0 ]; do
 done' sh "$@" || echo "- $?"
 """
 _SETTINGS = """\
-while [ $# -gt 0 ]; do
-    echo "$1 $(cat "/proc/sys/net/$1" 2>/dev/null)"
-    shift
-done
-if modprobe -n -q br_netfilter; then echo "br_netfilter yes"; fi
+cd /proc/sys/net && grep -Hs . "$@"
+[ -d bridge ] || ! modprobe -n -q br_netfilter || echo br_netfilter:yes
 """
 # Bonds, bridges and VLANs send through the interfaces below them.
-_CARDS = """\
-look() {
-    printf '%s\\t%s\\t' "$1" "$2"
-    driver=$(ethtool -i "$2" 2>/dev/null | sed -n 's/^driver: *//p')
+_NICS = """\
+describe() {
+    driver=$(ethtool -i "$2" 2>/dev/null)
+    driver=${driver#driver: }
+    driver=${driver%%[[:space:]]*}
     [ "$driver" ] || driver=$(readlink "/sys/class/net/$2/device/driver" 2>/dev/null)
-    printf '%s\\t' "${driver##*/}"
-    ethtool -k "$2" 2>/dev/null | sed -n 's/^[[:space:]]*tx-checksum-ip-generic: *\\([onf]*\\).*/\\1/p' |
-        tr '\\n' '\\t'
-    echo
+    case $(ethtool -k "$2" 2>/dev/null) in
+        *"tx-checksum-ip-generic: on"*) checksums=on ;;
+        *"tx-checksum-ip-generic: off"*) checksums=off ;;
+        *) checksums= ;;
+    esac
+    printf '%s\\t%s\\t%s\\t%s\\n' "$1" "$2" "${driver##*/}" "$checksums"
 }
 for interface; do
-    look "$interface" "$interface"
+    describe "$interface" "$interface"
+    left=16
     for lower in "/sys/class/net/$interface"/lower_*; do
-        test ! -e "$lower" || look "$interface" "${lower##*/lower_}"
-    done | head -n 16
+        [ -e "$lower" ] && [ "$((left -= 1))" -ge 0 ] && describe "$interface" "${lower##*/lower_}"
+    done
 done
 """
 # An engine does the same for each peer of an encrypted network. Nobody uses this key.
@@ -70,8 +71,8 @@ NEIGHBOURS = "ipv4/neigh/default/gc_thresh3"
 
 @frozen
 class Card:
-    """``interface`` sends through the card ``name``, which may be itself. ``checksums``: the card computes
-    the checksums of outgoing packets. None if that is unknown."""
+    """``interface`` sends through the NIC ``name``, which may be itself. ``checksums``: the NIC computes the
+    checksums of outgoing packets. None if that is unknown."""
 
     interface: str
     name: str
@@ -99,11 +100,11 @@ class Kernel:
 
 
 def question(interfaces: Sequence[str]) -> Question[Kernel]:
-    """``interfaces`` are those whose cards are examined."""
+    """``interfaces`` are those whose NICs are examined."""
     queries = (
         links_query(KINDS),
         query_script(_SETTINGS, FORWARD, BRIDGE, NEIGHBOURS),
-        query_script(_CARDS, *interfaces),
+        query_script(_NICS, *interfaces),
         query_script(_ENCRYPTION),
     )
     return Question(queries, parse_kernel)
@@ -121,20 +122,22 @@ def links_made(output: str, kinds: Mapping[str, str]) -> dict[str, str]:
 
 
 def parse_kernel(results: Sequence[Result]) -> Kernel:
-    links, settings, cards, encryption = (result.stdout for result in results)
-    values = table(settings)
+    links, settings, nics, encryption = (result.stdout for result in results)
+    values = table(settings, ":")
     forward = number(values.get(FORWARD, ""))
     return Kernel(
         links=links_made(links, KINDS),
         forwards=None if forward is None else forward != 0,
         neighbours=number(values.get(NEIGHBOURS, "")),
         bridge_filter=values.get("br_netfilter") == "yes" or number(values.get(BRIDGE, "")) is not None,
-        cards=tuple(_card(line.split("\t")) for line in cards.splitlines() if line.count("\t") >= 2),
-        unencrypted="" if encryption.strip() == "yes" else one_line(encryption, 200) or "it was not told",
+        cards=tuple(_nic(line.split("\t")) for line in nics.splitlines() if line.count("\t") >= 2),
+        unencrypted=""
+        if encryption.strip() == "yes"
+        else one_line(encryption, 200) or "the test printed no reason",
     )
 
 
-def _card(fields: list[str]) -> Card:
+def _nic(fields: list[str]) -> Card:
     interface, name, *rest = fields
     driver, checksums, *_ = (*rest, "", "")
     return Card(interface, name, driver, {"on": True, "off": False}.get(checksums))

@@ -19,12 +19,12 @@ def number(text: str) -> int | None:
 
 def properties(text: str) -> dict[str, str]:
     """Lines of ``key=value``, as `systemctl show` prints them."""
-    return dict(line.partition("=")[::2] for line in text.splitlines())
+    return table(text, "=")
 
 
-def table(text: str) -> dict[str, str]:
+def table(text: str, separator: str = " ") -> dict[str, str]:
     """Lines of ``key value``. The last line of a key counts."""
-    return dict(line.partition(" ")[::2] for line in text.splitlines())
+    return dict(line.partition(separator)[::2] for line in text.splitlines())
 
 
 NONSENSE = (ValueError, LookupError, TypeError, AttributeError, RecursionError)

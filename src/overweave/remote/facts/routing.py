@@ -55,7 +55,7 @@ grep -LxE '1|32|772' -- */type
 ls -d -- */tun_flags
 """
 # Not JSON, so that grep can leave out routes to single addresses: a VPN has one for each peer.
-_POLICY_ROUTES = "ip -4 -oneline route show table all | grep -E '^[0-9.]+/.* table ' | head -n 1000"
+_POLICY_ROUTES = "ip -4 -oneline route show table all | grep -E -m 1000 '^[0-9.]+/.* table '"
 _SNAT = "{ iptables-save; ip6tables-save; nft list ruleset; } 2> /dev/null | grep -iw snat | head -n 1000"
 
 

@@ -18,7 +18,7 @@ from .test_unit import DOCKER_CE, SHOWN
 
 FOLDER = Path(__file__).parent / "captured"
 TOLD = {
-    "-p LoadState": SHOWN,
+    'echo "$overweave_unit"': SHOWN,
     "systemctl cat": DOCKER_CE,
     "uname -n": "box\nabc\n",
     "ip -json -4 address": (FOLDER / "address.json").read_text(),
@@ -49,7 +49,9 @@ class Asked:
 
 
 def test_a_host_whose_engine_woke_up_meanwhile_is_asked_again():
-    reader = Asked(TOLD | {"-p LoadState": SHOWN.replace("ActiveState=active", "ActiveState=inactive")})
+    reader = Asked(
+        TOLD | {'echo "$overweave_unit"': SHOWN.replace("ActiveState=active", "ActiveState=inactive")}
+    )
     assert gather_host(reader).engine.running
     assert reader.round_trips == 2
 
@@ -95,7 +97,7 @@ def test_a_bare_host_without_docker():
         ("ip -json -4 address", "{", "JSONDecodeError: Expecting property name enclosed in double quotes: "
          "line 1 column 2 (char 1)"),
         ("ip -json -4 address", '[{"ifname": "x"}]', "KeyError: 'mtu'"),
-        ("-p LoadState", SHOWN.replace("921", "x"), "ValueError: invalid literal for int() with base 10: "
+        ('echo "$overweave_unit"', SHOWN.replace("921", "x"), "ValueError: invalid literal for int() with base 10: "
          "'x'"),
         ("ip -json -4 route", "[" * 100_000, "ValueError: JSON without an end to its depth"),
     ],

@@ -22,7 +22,7 @@ from .answers import MISSING, answers
 
 LINKS = "bridge \nveth \nvxlan \n"
 FORWARD, FILTER, LIMIT = kernel.FORWARD, kernel.BRIDGE, kernel.NEIGHBOURS
-SETTINGS = f"{FORWARD} 1\n{FILTER} 1\n{LIMIT} 1024\n"
+SETTINGS = f"{FORWARD}:1\n{FILTER}:1\n{LIMIT}:1024\n"
 CARDS = "eth0\teth0\tvmxnet3\ton\t\nbond0\tbond0\tbonding\toff\t\nbond0\teth1\tvirtio_net\t\n"
 
 
@@ -51,7 +51,7 @@ def test_a_kernel_that_has_everything():
         ("yes\n", ""),
         ("Error: Requested AEAD algorithm not found.\n", "Error: Requested AEAD algorithm not found."),
         ("status 127\n", "status 127"),
-        (MISSING, "it was not told"),
+        (MISSING, "the test printed no reason"),
     ],
 )
 def test_a_kernel_that_can_not_encrypt_says_why(said, why):
@@ -74,9 +74,9 @@ def test_links_that_can_not_be_made_come_with_the_reason(said, links):
 @pytest.mark.parametrize(
     ("said", "forwards", "neighbours", "bridge_filter"),
     [
-        (f"{FORWARD} 0\n{FILTER} \n{LIMIT} \nbr_netfilter yes\n", False, None, True),
-        (f"{FORWARD} \n{FILTER} 0\n{LIMIT} x\n", None, None, True),
-        (f"{FORWARD} 1\n{FILTER} \n{LIMIT} 8192\n", True, 8192, False),
+        (f"{FORWARD}:0\nbr_netfilter:yes\n", False, None, True),
+        (f"{FILTER}:0\n{LIMIT}:x\n", None, None, True),
+        (f"{FORWARD}:1\n{LIMIT}:8192\n", True, 8192, False),
     ],
 )
 def test_settings(said, forwards, neighbours, bridge_filter):

@@ -49,8 +49,8 @@ def drop_in(path, text):
     return f"\n# {path}\n{text}"
 
 
-def parsed(cat, **more):
-    defaults = {"LoadState": SHOWN, "systemctl cat": cat}
+def parsed(cat, shown=SHOWN, **more):
+    defaults = {'echo "$overweave_unit"': shown, "systemctl cat": cat}
     return parse_docker_unit(answers(QUERIES, defaults | more))
 
 
@@ -72,7 +72,7 @@ def test_the_captured_unit_of_debian_11_with_our_drop_in():
 
 
 def test_an_engine_that_is_down_has_no_arguments():
-    found = parsed(DOCKER_CE, LoadState="LoadState=loaded\nActiveState=failed\nMainPID=0\n")
+    found = parsed(DOCKER_CE, shown="LoadState=loaded\nActiveState=failed\nMainPID=0\n")
     assert (found.active, found.main_pid, found.started, found.arguments) == (False, 0, 0, ())
 
 
@@ -92,7 +92,7 @@ def test_a_drop_in_that_is_gone_and_that_systemd_still_knows_hides_nothing():
     ],
 )
 def test_a_unit_that_systemd_does_not_have_is_absent(shown, files):
-    assert parsed(files, LoadState=shown) == Absent("systemd has no unit docker.service")
+    assert parsed(files, shown=shown) == Absent("systemd has no unit docker.service")
 
 
 OURS = drop_in(DROP_IN, "[Service]\nExecStart=\nExecStart=/ours --cluster-store=x\n")
