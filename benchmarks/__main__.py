@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import argparse
+import compileall
 import json
 import os
 import sys
+import sysconfig
 from collections.abc import Sequence
 from importlib import import_module
 from pathlib import Path
@@ -16,7 +18,18 @@ from . import bed, deployments, inventories, process, soak
 from .deployments import AGAIN, DEPLOY, PROOF, Series
 from .picture import Line, draw
 from .targets import targets
-from .tools import ANSIBLE, ENCRYPTED, FAB, OVERWEAVE, ROOT, TOOLS, ansible_folder
+from .tools import (
+    ANSIBLE,
+    BEFORE,
+    ENCRYPTED,
+    FAB,
+    OVERWEAVE,
+    ROOT,
+    TOOLS,
+    ansible_folder,
+    commit_of,
+    install_revision,
+)
 
 WITHOUT_HOSTS = ("startup", "growth")
 CURVE = "3,10,25,50"
@@ -30,6 +43,7 @@ whether the targets are met. Ansible is installed into the user's cache, from th
 first run. `script` starts one open Consul. `same-store` is that script with the store that Overweave runs:
 three servers, tokens and certificates. It needs OpenSSL 3.
 
+The working tree and a git revision in turns, with ratios: scripts/bench --against main --engine 28
 A large fleet, with the tool's peak memory: scripts/bench --hosts 100 --engine 28 --tools overweave --runs 1
 Without hosts, each with a --help of its own: scripts/bench startup, scripts/bench growth
 """
@@ -51,14 +65,25 @@ def chosen(text: str) -> tuple[str, ...]:
     return found
 
 
+def revision(text: str) -> str:
+    """The id of a commit. Raises `argparse.ArgumentTypeError`."""
+    if not (commit := commit_of(text)):
+        raise argparse.ArgumentTypeError(f"'{text}' is no revision of this repository")
+    return commit
+
+
 def arguments(words: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="scripts/bench", description=ABOUT, formatter_class=argparse.RawTextHelpFormatter
     )
     parser.add_argument("--hosts", type=numbers, help="in the lab, as in 3 or 3,25 (default: 3)")
     parser.add_argument("--runs", type=int, default=5, help="of each (default: 5)")
-    parser.add_argument(
+    others = parser.add_mutually_exclusive_group()
+    others.add_argument(
         "--tools", type=chosen, default=TOOLS, help=f"default: {','.join(TOOLS)}; also: {ENCRYPTED}"
+    )
+    others.add_argument(
+        "--against", type=revision, metavar="REVISION", help="compare with this revision of Overweave"
     )
     parser.add_argument(
         "--engine", choices=RECIPES, default=DEFAULT, help="of the hosts, for Overweave alone"
@@ -79,7 +104,11 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--subnet", default="10.98.0.0/24", help="of the lab (default: 10.98.0.0/24)")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the result there, too")
     wanted = parser.parse_args(words)
-    if wanted.engine != DEFAULT and (wanted.soak or not {*wanted.tools} <= {OVERWEAVE, ENCRYPTED}):
+    if wanted.against:
+        if wanted.soak or wanted.curve or wanted.inventory:
+            parser.error("--against does not go with --soak, --curve or --inventory")
+        wanted.tools = (BEFORE, OVERWEAVE)
+    if wanted.engine != DEFAULT and (wanted.soak or not {*wanted.tools} <= {OVERWEAVE, ENCRYPTED, BEFORE}):
         parser.error(
             f"--engine needs --tools {OVERWEAVE} or {ENCRYPTED}, and no --soak: the others use Consul"
         )
@@ -93,6 +122,8 @@ def main(words: Sequence[str]) -> int:
         return int(import_module(f"{__package__}.{words[0]}").main(words[1:]))
     wanted = arguments(words)
     # Whatever is compiled or cached at a first start is not what is measured.
+    for folder in (ROOT / "src", sysconfig.get_path("purelib")):
+        compileall.compile_dir(folder, quiet=2)
     process.run((FAB, "--list"), cwd=str(ROOT))
     if wanted.inventory:
         return _read_inventories(wanted)
@@ -156,6 +187,7 @@ def _measure(wanted: argparse.Namespace, hosts: int, tools: Sequence[str]) -> Se
         delay=wanted.delay,
         anchors=wanted.anchors,
         tell=_tell,
+        before=install_revision(wanted.against) if wanted.against else None,
     )
 
 

@@ -19,7 +19,7 @@ from overweave.core.model import Fleet
 from overweave.lab.recipe import DEFAULT
 
 from . import bed, gossip, process
-from .tools import OVERWEAVE, ROOT, SCRIPTS, Command, deploy, fab
+from .tools import BEFORE, OVERWEAVE, SCRIPTS, Command, deploy, fab
 
 DEPLOY, AGAIN, PROOF, GOSSIP, MEMORY = "deploy", "again", "proof", "gossip", "memory"
 UNITS = {DEPLOY: "s", AGAIN: "s", PROOF: "s", GOSSIP: "s", MEMORY: "MB"}
@@ -75,15 +75,18 @@ def measure(
     delay: float,
     anchors: bool,
     tell: Callable[[str], None],
+    before: Path | None = None,
 ) -> Series:
-    """All figures of ``runs`` rounds. What fails is told with its words, and counted."""
+    """All figures of ``runs`` rounds. A failure is printed and counted. ``before`` is where the tool
+    `BEFORE` is installed."""
     series = Series(hosts, engine=engine, delay=delay)
     for run in range(1, runs + 1):
         for tool in tools:
             found: dict[str, float] = {}
+            checkout = before if tool == BEFORE else None
             try:
                 with bed.hosts(hosts, subnet, engine, delay) as (fleet, file):
-                    for name, value in _of_one(tool, fleet, file, engine, anchors=anchors):
+                    for name, value in _of_one(tool, fleet, file, engine, checkout, anchors=anchors):
                         found[name] = value
             except (Failed, OverweaveError) as e:
                 series.failed[tool] = series.failed.get(tool, 0) + 1
@@ -95,27 +98,27 @@ def measure(
 
 
 def _of_one(
-    tool: str, fleet: Fleet, file: Path, engine: str, *, anchors: bool
+    tool: str, fleet: Fleet, file: Path, engine: str, checkout: Path | None, *, anchors: bool
 ) -> Iterator[tuple[str, float]]:
     """Figures of one tool, one after the other, so that those before a failure are kept."""
-    first = deploy(tool, fleet, file, anchors=anchors)
+    first = deploy(tool, fleet, file, anchors=anchors, checkout=checkout)
     done = _run(first)
     yield DEPLOY, done.seconds
-    if tool == OVERWEAVE:
+    if tool in (OVERWEAVE, BEFORE):
         yield MEMORY, done.megabytes
     if tool in SCRIPTS:
         return
     yield AGAIN, _run(first).seconds
-    if tool == OVERWEAVE:
+    if tool in (OVERWEAVE, BEFORE):
         proof = file.with_name("proof.json")
-        _run(fab("validate-overlay", file, "--json", str(proof)))
+        _run(fab("validate-overlay", file, "--json", str(proof), checkout=checkout))
         yield PROOF, float(json.loads(proof.read_text())["seconds"])
-        if engine.startswith("20.10"):
+        if tool == OVERWEAVE and engine.startswith("20.10"):
             yield GOSSIP, gossip.read(fleet)
 
 
 def _run(command: Command) -> process.Ended:
-    done = process.run(command.words, cwd=str(ROOT), env=command.env)
+    done = process.run(command.words, cwd=str(command.folder), env=command.env)
     if done.status:
         raise Failed(f"exit code {done.status}:\n{last_words(done)}")
     return done
@@ -128,13 +131,15 @@ def last_words(done: process.Ended, most: int = 60) -> str:
 
 
 def table(series: Series, tools: Sequence[str]) -> list[str]:
-    """Lines with the medians side by side."""
+    """Lines with the medians side by side, and their ratio if `BEFORE` is one of the tools."""
     lines = [f"{f'{series.hosts} hosts, medians':<24}" + "".join(f"{tool:>12}" for tool in tools)]
+    lines[0] += f"{'ratio':>8}" * (BEFORE in tools)
     for name, title in TITLES.items():
         values = [series.median(tool, name) for tool in tools]
         if any(value is not None for value in values):
             cells = "".join(f"{'-' if v is None else f'{v:.2f} {UNITS[name]}':>12}" for v in values)
-            lines.append(f"  {title:<22}{cells}")
+            share = ratio(series, BEFORE, name)
+            lines.append(f"  {title:<22}{cells}{f'{share:8.2f}' if share else ''}")
     return lines
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 import venv
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -21,6 +21,8 @@ SCRIPTS = (SCRIPT, SAME_STORE)
 TOOLS = (OVERWEAVE, *SCRIPTS, ANSIBLE)
 ENCRYPTED = "encrypted"
 """Overweave with its tunnel, on hosts that lack WireGuard. Measured only if it is asked for."""
+BEFORE = "before"
+"""Overweave at another revision."""
 ANSIBLE_CORE = "2.19"
 
 
@@ -28,16 +30,22 @@ ANSIBLE_CORE = "2.19"
 class Command:
     words: tuple[str, ...]
     env: Mapping[str, str] = field(default_factory=dict)
+    folder: Path = ROOT
 
 
-def fab(task: str, inventory: Path, *options: str) -> Command:
-    return Command((FAB, task, "--inventory", str(inventory), *options))
+def fab(task: str, inventory: Path, *options: str, checkout: Path | None = None) -> Command:
+    """``checkout`` is the result of `install_revision`; without one, the working tree runs the task."""
+    program = str(checkout / "bin/fab") if checkout else FAB
+    words = (program, task, "--inventory", str(inventory), *options)
+    return Command(words, folder=checkout / "source" if checkout else ROOT)
 
 
-def deploy(tool: str, fleet: Fleet, inventory: Path, *, anchors: bool) -> Command:
+def deploy(
+    tool: str, fleet: Fleet, inventory: Path, *, anchors: bool, checkout: Path | None = None
+) -> Command:
     """What makes the network with a tool. ``inventory`` is the lab's file; files go beside it."""
-    if tool == OVERWEAVE:
-        return fab("deploy-overlay", inventory)
+    if tool in (OVERWEAVE, BEFORE):
+        return fab("deploy-overlay", inventory, checkout=checkout)
     if tool == ENCRYPTED:
         return fab("deploy-overlay", inventory, "--encrypt")
     kept = "yes" if anchors else "no"
@@ -96,15 +104,39 @@ def ansible_inventory(fleet: Fleet) -> str:
 
 
 def ansible_folder() -> Path:
-    """Where Ansible is, in an environment of its own in the user's cache: it is made at the first call.
+    """Where Ansible is installed."""
+    return _environment(f"ansible-{ANSIBLE_CORE}", lambda folder: f"ansible-core=={ANSIBLE_CORE}.*")
+
+
+def commit_of(revision: str) -> str:
+    """The id of a git revision, "" if there is no such one."""
+    words = ("git", "rev-parse", "--quiet", "--verify", "--end-of-options", f"{revision}^{{commit}}")
+    return subprocess.run(words, cwd=ROOT, capture_output=True, text=True, check=False).stdout.strip()
+
+
+def install_revision(commit: str) -> Path:
+    """Where a commit of Overweave is installed with its own dependencies. Its files are in ``source``."""
+
+    def export(folder: Path) -> str:
+        source = folder / "source"
+        source.mkdir()
+        archive = subprocess.run(("git", "archive", commit), cwd=ROOT, capture_output=True, check=True)
+        subprocess.run(("tar", "-x", "-C", source), input=archive.stdout, check=True)
+        return str(source)
+
+    return _environment(f"revision-{commit}", export)
+
+
+def _environment(name: str, requirement: Callable[[Path], str]) -> Path:
+    """A virtual environment in the user's cache, which the first call creates.
 
     Raises `subprocess.CalledProcessError` where the package index can't be reached.
     """
-    folder = Path.home() / f".cache/overweave/ansible-{ANSIBLE_CORE}"
+    folder = Path.home() / ".cache/overweave" / name
     ready = folder / "ready"
     if not ready.exists():
         venv.create(folder, clear=True, with_pip=True)
         pip = (str(folder / "bin/python"), "-m", "pip", "install", "-qq")
-        subprocess.run((*pip, f"ansible-core=={ANSIBLE_CORE}.*"), check=True)
+        subprocess.run((*pip, requirement(folder)), check=True)
         ready.touch()
     return folder

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import itertools
+import argparse
 import json
 import xml.etree.ElementTree as ET
 from argparse import ArgumentTypeError
 from pathlib import Path
 
 import pytest
-from benchmarks.__main__ import chosen, numbers
+from benchmarks.__main__ import chosen, numbers, revision
 from benchmarks.deployments import Series, last_words, ratio, table
 from benchmarks.inventories import measure, texts
 from benchmarks.picture import Line, draw, spread, step
@@ -33,6 +34,22 @@ def series(hosts=3, **more):
     made.add("script", {"deploy": 5.0})
     made.add("ansible", {"deploy": 13.0, "again": 7.0})
     return made
+
+
+def test_two_revisions_have_their_ratio():
+    made = series()
+    made.add("before", {"deploy": 8.0, "again": 2.8})
+    assert table(made, ("before", "overweave"))[:4] == [
+        "3 hosts, medians              before   overweave   ratio",
+        "  clean deployment            8.00 s      6.00 s    0.75",
+        "  again, nothing to do        2.80 s      1.40 s    0.50",
+        "  proof of all pairs               -      2.00 s",
+    ]
+
+
+def test_an_unknown_revision_is_refused():
+    with pytest.raises(argparse.ArgumentTypeError, match="'nowhere' is no revision"):
+        revision("nowhere")
 
 
 def test_medians_side_by_side():
