@@ -97,8 +97,8 @@ def test_a_bare_host_without_docker():
         ("ip -json -4 address", "{", "JSONDecodeError: Expecting property name enclosed in double quotes: "
          "line 1 column 2 (char 1)"),
         ("ip -json -4 address", '[{"ifname": "x"}]', "KeyError: 'mtu'"),
-        ('echo "$overweave_unit"', SHOWN.replace("921", "x"), "ValueError: invalid literal for int() with base 10: "
-         "'x'"),
+        ('echo "$overweave_unit"', SHOWN.replace("921", "x"),
+         "ValueError: invalid literal for int() with base 10: 'x'"),
         ("ip -json -4 route", "[" * 100_000, "ValueError: JSON without an end to its depth"),
     ],
     ids=["no JSON", "no MTU", "no number", "no end to its depth"],
