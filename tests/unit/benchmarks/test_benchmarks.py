@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import itertools
 import argparse
+import itertools
 import json
 import xml.etree.ElementTree as ET
 from argparse import ArgumentTypeError
