@@ -8,21 +8,21 @@ import pytest
 from tests.lab.marks import CURRENT_ID
 from xdist.scheduler import LoadFileScheduling
 
+MIXED = (
+    "preflight_hosts refusals preflight_pairs apply_networks commands access swarm batches interrupt audit "
+    "hostile lock take_back ssh"
+)
+"""Files that have tests on clean hosts and on deployed ones. The latter come last, and share a deployment."""
 CHAINS = (
     (CURRENT_ID, "scenarios preflight_hosts preflight_pairs take_back access nodes swarm"),
     (
         CURRENT_ID,
-        "interrupt audit hostile lock silent_hosts bench proof root_cause diagnosis trace tune tunnel_move "
-        "tunnel",
+        "audit hostile lock silent_hosts bench root_cause trace proof tune tunnel_move diagnosis tunnel "
+        "interrupt",
     ),
     ("", "deploy store secrets reports proof diagnosis trace faults runbooks doctor data_lost boot migrate"),
-    (
-        "",
-        "preflight_hosts refusals preflight_pairs apply_networks commands access swarm batches take_back "
-        "interrupt audit hostile lock ssh store_service",
-    ),
+    ("", MIXED),
     ("", "conformance"),
-    ("", "store_servers"),
     ("", "swarm_boot destroy_dead"),
     ("", "etcd"),
     ("", "engines"),
@@ -45,7 +45,13 @@ def place(nodeid):
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items):
     """After pytest's own, which groups tests by the parameters of their fixtures."""
-    items.sort(key=lambda item: (item.get_closest_marker("lab") is None, place(item.nodeid)))
+
+    def weight(item):
+        chain, file = place(item.nodeid)
+        late = chain == CHAINS.index(("", MIXED)) and "deployed" in item.fixturenames
+        return item.get_closest_marker("lab") is None, chain, late, file
+
+    items.sort(key=weight)
 
 
 class ByChain(LoadFileScheduling):

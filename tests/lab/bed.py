@@ -421,12 +421,13 @@ class Bed:
         self.make_clean()
         for host in self.hosts:
             with closing(self.at(host.name)) as engine:
-                for image in self._images() if self.loaded else ():
+                for image in self._images(host.name) if self.loaded else ():
                     engine.remove_image(image)
 
-    def _images(self) -> tuple[str, ...]:
+    def _images(self, name: str) -> tuple[str, ...]:
+        """That of the store takes seconds to load, and only the first host has a server."""
         store = self.wanted().get("store", {}).get("image")
-        return (store, self.image) if store else (self.image,)
+        return (store, self.image) if store and name == self.hosts[0].name else (self.image,)
 
     def _load(self, names: Iterable[str]) -> None:
         """Give hosts what they lack of the images."""
@@ -434,7 +435,7 @@ class Bed:
         def load(name: str) -> None:
             with closing(self.at(name)) as engine:
                 there = {tag for its in engine.images() for tag in its["RepoTags"] or ()}
-            for image in self._images():
+            for image in self._images(name):
                 if image not in there:
                     archive = Path(self.wanted()["images"]["archives"][image])
                     assert self.lab.host(name).run(("docker", "load"), stdin=archive.read_bytes()).ok

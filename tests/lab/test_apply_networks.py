@@ -122,6 +122,7 @@ def test_a_wire_that_drops_frames_of_other_macs_is_told(apart):
     assert apply(apart, {}, "--yes").status == 0
 
 
+@pytest.mark.long
 def test_drift_is_shown_and_made_good_and_a_run_that_fails_leaves_nothing(apart):
     apply(apart, {"shop": listed()["shop"]}).ok()
     changed = {"shop": listed(mtu=1400)["shop"]}

@@ -9,7 +9,7 @@ import stat
 
 import pytest
 from tests.lab.bed import NET, load
-from tests.lab.marks import on_current
+from tests.lab.marks import CURRENT, on_both, on_current
 
 from overweave.lab.recipe import SUDO_PASSWORD
 
@@ -30,6 +30,7 @@ def entries(bed, name):
     return [json.loads(line) for line in bed.do(name, f"cat {LOG}").splitlines()]
 
 
+@on_both
 def test_a_deployment_stands_in_the_log_of_each_host(fresh, tmp_path):
     """Through sudo, too, it knows from where."""
     inventory = fresh.wanted()
@@ -45,7 +46,7 @@ def test_a_deployment_stands_in_the_log_of_each_host(fresh, tmp_path):
         assert first["who"].endswith(f"@{socket.gethostname()}")
         assert first["plan"]
         done = [e["step"] for e in steps if e["kind"] == "step"]
-        assert any("restart the engine" in step for step in done)
+        assert any(("swarm" if fresh.hosts[0].engine == CURRENT else "restart the engine") in s for s in done)
         assert {e["outcome"] for e in steps} == {"ok"}
         assert fresh.do(name, f"stat -c '%a %U' {LOG} $(dirname {LOG})").split() == [
             "600",

@@ -66,6 +66,7 @@ def test_each_batch_passes_its_gate_before_the_next(clean):
     ]
 
 
+@pytest.mark.long
 def test_the_first_batch_that_fails_stops_the_run(clean):
     sabotage(clean, "host2", "exit 1")
     before = clean.state()

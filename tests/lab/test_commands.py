@@ -138,7 +138,7 @@ def test_a_plan_on_clean_hosts_writes_nothing_and_an_inventory_that_is_made_of_t
 
 
 def test_a_plan_names_the_containers_of_users_that_restart(clean):
-    clean.undo.append(clean.make_clean)
+    clean.undo.append(lambda: clean.do("host2", "docker rm -f web db rests"))
     run = "docker run -d --stop-signal KILL busybox:1.30.1 sleep 1000"
     clean.do("host2", f"{run.replace('-d', '-d --name web')}; {run.replace('-d', '-d --name db')}")
     clean.do("host2", "docker create --name rests busybox:1.30.1")
@@ -270,6 +270,7 @@ def test_the_way_to_consuls_page(deployed):
         urllib.request.urlopen(url, timeout=5)
 
 
+@pytest.mark.long
 def test_hosts_without_a_token_have_none_to_write(clean):
     ran = clean.fab("store-token", str(clean.folder / "none.token"))
     assert (ran.status, ran.said) == (
@@ -279,6 +280,7 @@ def test_hosts_without_a_token_have_none_to_write(clean):
     )
 
 
+@pytest.mark.long
 def test_no_way_to_a_consul_that_is_not_there(clean):
     ran = clean.fab("consul-ui", "-H", "host2")
     assert (ran.status, ran.said, ran.out) == (

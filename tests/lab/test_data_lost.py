@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 from tests.lab.bed import CURL, GREEN, load
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 HOSTS = ("host1", "host2", "host3")
 UNASKED = (
@@ -158,7 +158,6 @@ def test_a_store_that_is_gone_is_rebuilt_under_containers_that_notice_nothing(ap
     assert "second" not in overlays(apps)
 
 
-@pytest.mark.long
 def test_a_store_that_is_older_than_what_runs_gets_what_it_lacks(apps):
     store = "http://127.0.0.1:8500/v1/snapshot"
     apps.do("host1", f"{CURL} {store} -o /tmp/older")

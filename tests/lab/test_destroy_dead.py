@@ -21,11 +21,11 @@ pgrep -af 'dockerd.*[-]-cluster' || :
     ("engine", "carriers", "dead"),
     [
         ("28", 3, "host1"),
+        ("20.10-consul", 3, "host1"),
         *long(
             ("28", 1, "host2"),
             ("28", 1, "host1"),
             ("28", 3, "host1,host2"),
-            ("20.10-consul", 3, "host1"),
             ("20.10-consul", 1, "host1"),
             ("20.10-consul", 3, "host1,host2"),
             ("20.10-etcd", 3, "host1"),

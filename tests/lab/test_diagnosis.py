@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 import pytest
 from tests.lab.bed import GREEN, NET, load
+from tests.lab.marks import CURRENT, CURRENT_ID
 
 from overweave.overlay.proof.rules import RULES
 
@@ -157,25 +158,27 @@ FAULTS = [
 ]
 
 
-@pytest.fixture(scope="module", autouse=True)
+@pytest.fixture(scope="module")
 def no_rows_left(bed):
     """Rows that engines make meanwhile stay, and lead new containers astray later (moby#52661)."""
     yield
     bed.make_clean()
 
 
-IN_CI = {"vxlan-port", "row-wrong", "mtu", "names"}
-"""A rule for each layer."""
+ON_CURRENT = [fault for fault in FAULTS if fault.rule in ("mtu", "names")]
+"""test_root_cause.py has the firewall, and test_trace.py the entries."""
 
 
 @pytest.mark.parametrize(
-    "fault",
+    ("bed", "fault"),
     [
-        pytest.param(f, id=f"{f.rule} {f.where}", marks=[] if f.rule in IN_CI else [pytest.mark.long])
-        for f in FAULTS
+        *(pytest.param(CURRENT, f, id=f"{CURRENT_ID}-{f.rule}") for f in ON_CURRENT),
+        *(pytest.param(None, f, id=f"{f.rule} {f.where}", marks=pytest.mark.long) for f in FAULTS),
     ],
+    indirect=["bed"],
+    scope="session",
 )
-def test_a_fault_is_named_and_nothing_else_is_blamed(deployed, fault):
+def test_a_fault_is_named_and_nothing_else_is_blamed(no_rows_left, deployed, fault):
     addresses = {
         f"{{address of {name}}}": deployed.do(
             name,
@@ -206,7 +209,7 @@ def test_a_fault_is_named_and_nothing_else_is_blamed(deployed, fault):
 
 
 @pytest.mark.long
-def test_what_is_often_suspected_makes_nothing_red(deployed):
+def test_what_is_often_suspected_makes_nothing_red(no_rows_left, deployed):
     """FORWARD closed, a route over the subnet: docs/diagnosis.md says so. Without the store, engines show no
     network that could be proven."""
     deployed.undo.append(

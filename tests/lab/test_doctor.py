@@ -17,7 +17,7 @@ from tests.lab.bed import CURL, NET, directed, load
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 HOSTS = ("host1", "host2", "host3")
 NOTHING_TO_DO = "nothing to do\nhealthy: "
@@ -147,7 +147,6 @@ def nothing_is_left(bed, *words):
     assert again.out.startswith(NOTHING_TO_DO), again
 
 
-@pytest.mark.long
 def test_an_address_that_two_containers_have_is_given_to_one_of_them(healthy):
     """As after the store was put back from an older copy: it holds addresses free that are in use."""
     mask = "http://127.0.0.1:8500/v1/kv/docker/network/v1.0/ipam/default/data/GlobalDefault/10.211.0.0/16/"
@@ -211,7 +210,6 @@ def only_rules(checks):
     return {check for found in checks.values() for check in found} == {"firewall.input"}
 
 
-@pytest.mark.long
 def test_islands_are_healed_without_a_restart_and_the_dead_pairs_live(healthy):
     """TCP stays closed until they are healed: every 30 s, an engine itself calls one that it holds for dead
     (serf, ReconnectInterval), and where that comes first there is nothing to heal."""
@@ -268,7 +266,6 @@ def test_rows_that_mislead_are_found_each_by_its_own_finding_and_set_right(healt
         assert alive(healthy) == directed(*HOSTS)
 
 
-@pytest.mark.long
 def test_endpoints_of_a_host_that_is_off_for_good_are_disconnected_and_their_names_are_free(healthy):
     start_all(healthy, "10.211.30")
     host3 = healthy.lab.host("host3")
@@ -312,7 +309,6 @@ def test_endpoints_of_a_host_that_is_off_for_good_are_disconnected_and_their_nam
     wait_for(lambda: found(healthy, "repair", "--yes") == (0, {}), 60, "host3 back in the network")
 
 
-@pytest.mark.long
 def test_a_vxlan_device_of_a_killed_engine_is_removed_and_containers_can_join_again(healthy):
     """An engine leaves it in the host's own namespace when it dies between making and moving it. One that
     meets it fails with it, and then goes on failing: it has to restart."""
@@ -352,7 +348,6 @@ def test_a_vxlan_device_of_a_killed_engine_is_removed_and_containers_can_join_ag
     assert alive(healthy, ("host1", "host2")) == directed("host1", "host2")
 
 
-@pytest.mark.long
 def test_a_healthy_fleet_with_containers_that_come_and_go_is_never_blamed(healthy):
     """Doctor looks while containers start and stop on every host."""
     over = threading.Event()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.lab.bed import DROP_IN, GREEN, NOTHING_TO_DO, as_made
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 FOLDER = DROP_IN.rpartition("/")[0]
 FORMER = f"{FOLDER}/90-overweave.conf"
@@ -26,7 +26,6 @@ def arguments(bed, host):
     return bed.do(host, r"tr '\0' ' ' < /proc/$(systemctl show -p MainPID --value docker.service)/cmdline")
 
 
-@pytest.mark.long
 def test_an_override_of_the_user_counts_before_and_after(clean):
     clean.undo += [lambda: clean.do("host1", f"rm -rf {FOLDER}; systemctl daemon-reload"), clean.make_clean]
     override(clean, "host1", f"{LINE} --log-level=warn")
@@ -42,7 +41,6 @@ def test_an_override_of_the_user_counts_before_and_after(clean):
     assert as_made(clean.state()) == as_made(before)
 
 
-@pytest.mark.long
 def test_a_fleet_with_drop_ins_of_an_earlier_version_goes_on(deployed):
     deployed.undo.append(deployed.make_clean)
     pids = deployed.pids()

@@ -8,7 +8,7 @@ from tests.lab.bed import DROP_IN, GREEN, NET, NOTHING_TO_DO, directed, load, re
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
 def proof(bed, status):
@@ -33,7 +33,6 @@ def repaired(bed, *planned):
     bed.deployed = bed.state()
 
 
-@pytest.mark.long
 def test_vxlan_that_is_dropped_between_two_hosts_is_red_for_exactly_these(deployed):
     deployed.drop("host1", "udp", 4789, "host3")
     ran, found = proof(deployed, 1)
@@ -55,7 +54,6 @@ def test_vxlan_that_is_dropped_between_two_hosts_is_red_for_exactly_these(deploy
     assert deployed.deploy().out == NOTHING_TO_DO
 
 
-@pytest.mark.long
 def test_vxlan_that_is_dropped_one_way_is_red(deployed):
     """Half a firewall rule: what host2 sends does not reach host1."""
     rule = f"INPUT -s {NET}.12 -p udp --dport 4789 -j DROP"
@@ -79,7 +77,6 @@ def test_vxlan_that_is_dropped_one_way_is_red(deployed):
     assert load(file)["changed"] is False
 
 
-@pytest.mark.long
 def test_an_mtu_that_shrank_is_red_for_the_full_packets_of_that_host(deployed):
     host2 = deployed.lab.host("host2")
     deployed.undo.append(lambda: faults.clear(host2))
@@ -102,7 +99,6 @@ def cut_off(bed, name, *peers):
             bed.drop(name, protocol, 7946, peer)
 
 
-@pytest.mark.long
 def test_a_gossip_of_islands_is_healed_without_a_restart(deployed):
     """Engines that were parted may find each other again at any moment once nothing is in their way (serf
     tries failed members every 30 s), so what is asserted of the deployment holds either way."""
@@ -120,7 +116,6 @@ def test_a_gossip_of_islands_is_healed_without_a_restart(deployed):
     assert "gossip: whole\n" in deployed.fab("status").out
 
 
-@pytest.mark.long
 def test_gossip_that_is_blocked_is_red_and_says_what_to_open(deployed):
     # Probes that came and went meanwhile leave rows that nobody takes back: start over.
     deployed.undo.append(deployed.make_clean)
@@ -159,7 +154,6 @@ def test_what_was_stopped_and_what_was_edited_is_set_right(deployed):
     )
 
 
-@pytest.mark.long
 def test_a_host_that_lost_power_and_an_engine_that_was_killed_are_proven_again(deployed):
     host1, host2 = (deployed.lab.host(name) for name in ("host1", "host2"))
     before = deployed.pids()
@@ -175,7 +169,6 @@ def test_a_host_that_lost_power_and_an_engine_that_was_killed_are_proven_again(d
     repaired(deployed)
 
 
-@pytest.mark.long
 def test_a_network_that_was_removed_is_made_again(deployed):
     """The anchors keep a user from it, and without them engines lose threads (moby#39036)."""
     refused = deployed.lab.host("host2").run(("docker", "network", "rm", "overweave"))
@@ -193,7 +186,6 @@ def test_a_network_that_was_removed_is_made_again(deployed):
     repaired(deployed, "  create overlay network overweave (10.211.0.0/16)\n")
 
 
-@pytest.mark.long
 def test_an_endpoint_that_outlived_its_anchor_is_no_hindrance(deployed):
     """As a killed engine leaves one: it keeps the name, and the network."""
     deployed.leave_endpoint("overweave-anchor-overweave-host3")
@@ -205,7 +197,6 @@ def test_an_endpoint_that_outlived_its_anchor_is_no_hindrance(deployed):
     repaired(deployed, "  run container overweave-anchor-overweave-host3 from busybox:1.30.1\n")
 
 
-@pytest.mark.long
 def test_an_anchor_that_was_removed_or_stopped_is_made_again(deployed):
     deployed.do("host1", "docker rm -f overweave-anchor-overweave-host1")
     deployed.do("host3", "docker stop -t 1 overweave-anchor-overweave-host3")
@@ -218,7 +209,6 @@ def test_an_anchor_that_was_removed_or_stopped_is_made_again(deployed):
     )
 
 
-@pytest.mark.long
 def test_a_store_that_lost_its_data_is_filled_again(deployed):
     """The engines' networks are gone with it; VNIs start over (measured)."""
     deployed.do("host1", "docker rm -f consul && docker volume rm overweave-consul")

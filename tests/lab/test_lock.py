@@ -40,6 +40,7 @@ def under_way(bed, line, *words):
             process.kill()
 
 
+@pytest.mark.long
 def test_a_second_run_is_told_who_has_the_hosts_and_waits_if_it_shall(clean):
     with under_way(clean, "host1     restart the engine", "deploy-overlay", "--yes") as first:
         for words in (("deploy-overlay", "--yes"), ("destroy-overlay", "--yes"), ("validate-overlay",)):

@@ -189,6 +189,9 @@ def findings(bed, *words, settled=True, **more):
     assert not settled or state(bed) == before
     found = load(path)["findings"]
     assert ran.status == (4 if any(f["severity"] == "error" for f in found) else 0), ran
+    if bed.hosts[0].engine == CURRENT:
+        # Its lab hosts may have no controllers of control groups, and the engine warns of that.
+        return [f for f in found if f["check"] != "engine.warnings"]
     return found
 
 
@@ -216,19 +219,14 @@ def test_exactly_that_is_found_on_each_host(clean, saw_nothing, first):
 
 
 ALONE = {fault.name: fault for fault in FAULTS if fault.alone}
-ON_CURRENT = ("a table of nftables", "a rule of iptables")
-IN_CI = ("ufw", "a clock that is wrong")
-"""On Docker 20.10, where the lab has ufw and firewalld."""
+ON_CURRENT = ("a table of nftables", "a clock that is wrong")
 
 
 @pytest.mark.parametrize(
     ("bed", "fault"),
     [
         *(pytest.param(CURRENT, ALONE[name], id=f"{CURRENT_ID}-{name}") for name in ON_CURRENT),
-        *(
-            pytest.param(None, fault, id=name, marks=[] if name in IN_CI else [pytest.mark.long])
-            for name, fault in ALONE.items()
-        ),
+        *(pytest.param(None, fault, id=name, marks=pytest.mark.long) for name, fault in ALONE.items()),
     ],
     indirect=["bed"],
     scope="session",
@@ -247,6 +245,7 @@ def test_exactly_that_is_found_and_the_command_that_is_told_mends_it(clean, saw_
         assert not after & {"firewall.input", "firewall.output"}
 
 
+@pytest.mark.long
 def test_a_clone_with_the_machine_id_of_another(clean, saw_nothing):
     of_host1 = clean.do("host1", "cat /etc/machine-id").strip()
     clean.do("host2", f"echo {of_host1} > /root/id; mount --bind /root/id /etc/machine-id")

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.bed import load
-from tests.lab.marks import long
+from tests.lab.marks import long, on_both
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -62,9 +62,9 @@ WITHOUT = pytest.mark.parametrize("kind", ["clean"], indirect=True)
 
 
 @pytest.fixture
-def place(request, kind):
+def place(request, bed, kind):
     """Hosts without and with engines that have the ports; in the end they must be as they were."""
-    bed = request.getfixturevalue(kind)
+    request.getfixturevalue(kind)
     ended(bed)
     before, were = bed.state(), left(bed)
     yield bed
@@ -97,6 +97,7 @@ def to(protocol, port):
     return "-p", protocol, "--dport", str(port)
 
 
+@on_both
 def test_a_wire_that_is_fine_is_no_finding(place):
     assert findings(place) == ([], [])
 
@@ -108,6 +109,7 @@ PORTS = [
 ]
 
 
+@on_both
 @pytest.mark.parametrize(("check", "protocol", "port"), PORTS)
 def test_one_way(place, check, protocol, port):
     cut(place, "host2", "host3", *to(protocol, port))
@@ -167,6 +169,7 @@ def test_ports_of_the_store_that_one_server_does_not_need(place):
     assert found["seen"] == f"{ports} closed: host2 -> host1"
 
 
+@pytest.mark.long
 def test_nothing_arrives_at_all(place):
     for protocol in ("udp", "icmp"):
         cut(place, "host3", "host2", "-p", protocol)
@@ -182,6 +185,7 @@ def test_echo_requests_that_do_not_pass_are_but_a_note(place):
     assert findings(place)[0] == [("pairs.icmp", "note", "", "")]
 
 
+@pytest.mark.long
 @WITHOUT
 def test_packets_that_get_lost(place):
     """Only what is measured: ssh with a third of its packets lost may take any time."""
@@ -209,6 +213,7 @@ def shrink(bed):
             cut(bed, *pair, "-m", "length", "--length", "1401:")
 
 
+@on_both
 @WITHOUT
 def test_a_path_that_is_too_small(place):
     shrink(place)
@@ -262,6 +267,7 @@ def test_a_port_of_somebody_else(clean, host, port):
     wait_for(lambda: left(clean) == before, 20, "an end of everything")
 
 
+@on_both
 def test_vxlans_port_of_somebody_else(clean):
     with squatter(clean, "host2", "udp", 4789):
         brief, _ = findings(clean)

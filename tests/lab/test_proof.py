@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.lab.bed import CURL, GREEN, NET, changes, load, red
-from tests.lab.marks import on_both, on_current
+from tests.lab.marks import CURRENT, on_both, on_current
 
 pytestmark = pytest.mark.lab
 
@@ -88,15 +88,17 @@ def test_a_deployment_waits_for_what_engines_are_late_with(deployed):
     assert deployed.undo == []
 
 
+@on_both
 def test_what_must_not_be_reached_is_tried(deployed):
     """A container of another overlay; and, from an internal network, the hosts themselves."""
-    # The last container that leaves a network leaves a thread of the engine behind.
-    deployed.undo.append(deployed.make_clean)
+    if deployed.hosts[0].engine != CURRENT:
+        # The last container that leaves a network leaves a thread of the engine behind.
+        deployed.undo.append(deployed.make_clean)
     deployed.do(
         "host1",
-        "docker network create -d overlay --subnet 10.217.0.0/24 other\n"
-        "docker network create -d overlay --subnet 10.218.0.0/24 --internal inside\n"
-        "docker run -d --name shy --network other --stop-signal KILL busybox:1.30.1 sleep 10000",
+        "docker network create -d overlay --attachable --subnet 10.217.0.0/24 other\n"
+        "docker network create -d overlay --attachable --subnet 10.218.0.0/24 --internal inside\n"
+        f"docker run -d --name shy --network other --stop-signal KILL {deployed.image} sleep 10000",
     )
     deployed.undo.append(lambda: deployed.do("host1", "docker rm -f shy; docker network rm other inside"))
     address = deployed.do(

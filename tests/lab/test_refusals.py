@@ -79,6 +79,7 @@ def test_one_machine_under_two_names(untouched):
         )
 
 
+@pytest.mark.long
 def test_a_host_that_nobody_knows(untouched):
     refused(
         untouched,
@@ -91,6 +92,7 @@ def test_a_host_that_nobody_knows(untouched):
     )
 
 
+@pytest.mark.long
 def test_what_is_no_host(untouched):
     refused(
         untouched,
@@ -135,6 +137,7 @@ def test_a_key_that_opens_nothing(untouched, tmp_path, other_key):
     )
 
 
+@pytest.mark.long
 def test_a_key_that_is_not_there(untouched):
     inventory = untouched.wanted()
     inventory["ssh"]["key"] = "/nowhere/id"
@@ -231,7 +234,7 @@ def test_a_host_key_that_has_changed(untouched, tmp_path, fingerprints, other_ke
         )
 
 
-@pytest.mark.parametrize("user", ["nosudo", "pwops"])
+@pytest.mark.parametrize("user", ["nosudo", *long("pwops")])
 def test_a_user_whom_sudo_does_not_let(untouched, user):
     refused(
         untouched,
@@ -315,6 +318,7 @@ def test_an_engine_that_was_built_without_consul(clean, other_engine):
     assert clean.state() == before
 
 
+@pytest.mark.long
 def test_an_engine_in_swarm_mode(clean):
     clean.do("host2", f"docker swarm init --advertise-addr {NET}.12")
     clean.undo.append(
@@ -337,6 +341,7 @@ def test_an_engine_in_swarm_mode(clean):
     assert clean.state() == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("advertise", "said"),
     [
@@ -434,6 +439,7 @@ def test_an_inventory_with_a_mistake(untouched, change, said):
     assert re.match(rf"overweave: {path}: line \d+: {re.escape(said)}", ran.said), ran.said
 
 
+@pytest.mark.long
 def test_an_inventory_that_is_not_there(untouched):
     refused(
         untouched,
@@ -445,6 +451,7 @@ def test_an_inventory_that_is_not_there(untouched):
     )
 
 
+@pytest.mark.long
 def test_an_image_that_is_nowhere(bare):
     inventory = bare.wanted()
     del inventory["images"]["archives"]["busybox:1.30.1"]
@@ -466,6 +473,7 @@ def test_an_image_that_is_nowhere(bare):
     assert bare.state() == before
 
 
+@pytest.mark.long
 def test_an_archive_that_is_not_there(untouched):
     inventory = untouched.wanted()
     inventory["images"]["archives"]["consul:1.8.7"] = "/nowhere/consul.tar"
@@ -479,6 +487,7 @@ def test_an_archive_that_is_not_there(untouched):
     )
 
 
+@pytest.mark.long
 def test_an_archive_that_holds_another_image(untouched):
     archives = untouched.wanted()["images"]["archives"]
     inventory = untouched.wanted()
@@ -506,6 +515,7 @@ def test_an_archive_that_is_no_archive(bare, tmp_path):
     assert bare.state() == before
 
 
+@pytest.mark.long
 def test_a_daemon_json_with_a_cluster_store(untouched):
     text = '{\\"cluster-store\\": \\"etcd://10.0.0.1:2379\\"}'
     untouched.do("host2", f'echo "{text}" > /etc/docker/daemon.json')
@@ -529,6 +539,7 @@ def test_a_daemon_json_that_is_broken(untouched):
     assert ran.said.endswith("\n  -> correct the file before the engine restarts: it would not start")
 
 
+@pytest.mark.long
 def test_flags_of_somebody_else(untouched):
     untouched.do(
         "host1",
@@ -545,6 +556,7 @@ def test_flags_of_somebody_else(untouched):
     )
 
 
+@pytest.mark.long
 def test_a_drop_in_that_would_win(untouched):
     later = f"{DROP_IN.rpartition('/')[0]}/zzz-mine.conf"
     untouched.do(
@@ -563,6 +575,7 @@ def test_a_drop_in_that_would_win(untouched):
     )
 
 
+@pytest.mark.long
 def test_two_hosts_with_one_name(untouched):
     untouched.do("host3", "hostname host2")
     untouched.undo.append(lambda: untouched.do("host3", "hostname host3"))
@@ -575,9 +588,10 @@ def test_two_hosts_with_one_name(untouched):
     )
 
 
+@pytest.mark.long
 def test_a_container_named_consul_of_somebody_else(clean):
-    clean.undo.append(clean.make_clean)
     clean.do("host1", "docker create --name consul busybox:1.30.1")
+    clean.undo.append(lambda: clean.do("host1", "docker rm consul"))
     before = clean.state()
     refused(
         clean,

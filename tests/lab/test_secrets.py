@@ -137,6 +137,7 @@ def test_without_the_key_nobody_takes_part_in_the_stores_gossip(deployed):
         )
 
 
+@pytest.mark.long
 def test_the_key_of_the_gossip_is_changed_and_nothing_restarts(deployed):
     key = f"grep encrypt {SECRETS}"
     started = "docker inspect -f '{{.State.StartedAt}}' consul; systemctl show -p MainPID docker"
@@ -230,6 +231,7 @@ def test_files_that_were_lost_are_made_anew_and_the_store_opens_to_them(deployed
     assert deployed.deploy().ok().out == NOTHING_TO_DO
 
 
+@pytest.mark.long
 def test_what_others_may_read_is_shut_again(deployed):
     deployed.do("host3", f"chmod 644 {ENVIRONMENT} {TLS}")
     assert "others than root can read it" in deployed.fab("plan-overlay").out

@@ -164,6 +164,7 @@ def missed(bed):
     return [(its["host"], its["seen"]) for its in found if its["check"] == "store.backups"]
 
 
+@pytest.mark.long
 def test_a_timer_backs_the_store_up_on_its_host_and_doctor_tells_when_that_fails(deployed):
     timers = "systemctl is-active overweave-backup.timer || true"
     assert [deployed.do(name, timers).strip() for name in HOSTS] == ["active", "inactive", "inactive"]

@@ -20,7 +20,7 @@ from overweave.remote import certificates
 from overweave.remote.facts.credentials import ENVIRONMENT, OPERATOR
 from overweave.remote.stores.consul import SECRETS, TLS
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 NAMES = ("host1", "host2", "host3", "host4")
 SERVERS = NAMES[:3]
@@ -116,7 +116,6 @@ def test_the_wire_between_servers_and_agents_shows_no_token_and_nothing_of_the_s
     assert not [secret for secret in secrets if wire.has(secret)]
 
 
-@pytest.mark.long
 def test_certificates_are_changed_and_nothing_restarts(grown):
     """Engines use their own host's agent by HTTP, and agents read theirs anew."""
     started = "docker inspect -f '{{.State.StartedAt}}' consul; systemctl show -p MainPID docker"
@@ -158,7 +157,6 @@ def test_the_leader_is_killed_and_a_counter_loses_nothing(grown):
     assert kept.acknowledged > 10 * joined["host4"]
 
 
-@pytest.mark.long
 def test_the_host_of_the_leader_loses_power_and_containers_go_on_and_join(grown):
     lost = leader(grown, "host4")
     others = [name for name in NAMES if name != lost]
@@ -203,7 +201,6 @@ def has_archive(bed, image, script):
     bed.write(bed.inventory.name, wanted)
 
 
-@pytest.mark.long
 def test_another_host_carries_a_server_and_its_old_host_an_agent(grown):
     before = grown.living(*NAMES)
     ran = grown.fab("store-replace-server", "host2", "--by", "host4", "--yes").ok()
@@ -215,7 +212,6 @@ def test_another_host_carries_a_server_and_its_old_host_an_agent(grown):
     assert grown.deploy().ok().out == NOTHING_TO_DO
 
 
-@pytest.mark.long
 def test_a_version_too_far_is_refused_and_an_image_that_does_not_run_taken_back(grown):
     refused = grown.fab("store-upgrade", "--image", "busybox:1.30.1", "--yes")
     assert (refused.status, refused.said.splitlines()[:2]) == (
@@ -245,7 +241,6 @@ def test_a_version_too_far_is_refused_and_an_image_that_does_not_run_taken_back(
     assert grown.living(*NAMES) == before
 
 
-@pytest.mark.long
 def test_an_upgrade_goes_from_server_to_server_and_engines_notice_nothing(grown):
     has_archive(grown, "consul:next", "docker tag consul:1.8.7 consul:next")
     before = grown.living(*NAMES)
@@ -262,7 +257,6 @@ def test_an_upgrade_goes_from_server_to_server_and_engines_notice_nothing(grown)
     assert grown.deploy().ok().out == NOTHING_TO_DO
 
 
-@pytest.mark.long
 def test_a_server_is_taken_away_but_not_the_last_ones(grown):
     ran = grown.fab("store-remove-server", "host3", "--yes").ok()
     assert ran.out.startswith("WARNING all hosts: 2 servers would run the store\n")
@@ -281,7 +275,6 @@ def test_a_server_is_taken_away_but_not_the_last_ones(grown):
     assert ": the quorum is not lost\n" in refused.said
 
 
-@pytest.mark.long
 def test_a_quorum_that_is_lost_comes_back_from_the_server_that_is_left(grown):
     before = grown.living(*NAMES)
     grown.do("host4", "docker rm -f consul && docker volume rm overweave-consul")
@@ -295,14 +288,12 @@ def test_a_quorum_that_is_lost_comes_back_from_the_server_that_is_left(grown):
     grown.do("host3", f"docker run --rm --network overweave {grown.wanted()['images']['probe']} true")
 
 
-@pytest.mark.long
 def test_a_part_of_the_fleet_is_not_taken_away(grown):
     refused = grown.fab("destroy-overlay", "--yes", "-H", "host1,host2,host3")
     assert refused.status == 4
     assert f"it is in an overlay whose store is at {NET}.14, which is none of the hosts given" in refused.said
 
 
-@pytest.mark.long
 def test_containers_become_services_one_after_the_other_and_engines_notice_nothing(grown):
     before = (grown.living(*NAMES), network(grown), members(grown))
     wanted = grown.wanted()
@@ -316,7 +307,6 @@ def test_containers_become_services_one_after_the_other_and_engines_notice_nothi
     assert grown.deploy().ok().out == NOTHING_TO_DO
 
 
-@pytest.mark.long
 def test_a_service_is_made_an_agent_again(grown):
     grown.fab("store-remove-server", "host2", "--yes").ok()
     assert members(grown) == [(name, name in ("host1", "host4")) for name in NAMES]

@@ -11,7 +11,7 @@ from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 from overweave.remote.stores.consul import DATA
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 HOSTS = ("host1", "host2", "host3")
 UNIT = "overweave-consul"
@@ -86,7 +86,6 @@ def test_the_process_has_no_capabilities_and_can_write_nowhere_but_into_its_data
     assert moved.do("host1", f"stat -c '%a %U' {DATA}") == "700 root\n"
 
 
-@pytest.mark.long
 def test_an_engine_restarts_and_the_store_runs_on(moved):
     before = pid(moved)
     moved.do("host1", "systemctl restart docker")
@@ -94,7 +93,6 @@ def test_an_engine_restarts_and_the_store_runs_on(moved):
     assert healthy(moved)
 
 
-@pytest.mark.long
 def test_a_program_that_was_upgraded_is_started_anew(moved):
     before = pid(moved)
     moved.do("host1", "cp -p /usr/bin/consul /usr/bin/consul.new && mv /usr/bin/consul.new /usr/bin/consul")
@@ -104,7 +102,6 @@ def test_a_program_that_was_upgraded_is_started_anew(moved):
     assert moved.deploy().ok().out == NOTHING_TO_DO
 
 
-@pytest.mark.long
 def test_settings_that_consul_does_not_take_stop_nothing_and_are_taken_back(moved):
     before = (pid(moved), moved.do("host1", "cat /etc/overweave/consul.json"))
     wanted = moved.wanted()
@@ -122,7 +119,6 @@ def test_settings_that_consul_does_not_take_stop_nothing_and_are_taken_back(move
     assert (pid(moved), moved.do("host1", "cat /etc/overweave/consul.json")) == before
 
 
-@pytest.mark.long
 def test_it_backs_itself_up_and_its_host_boots_with_the_store_before_the_engine(moved):
     moved.do("host1", "systemctl start overweave-backup.service")
     assert "\nhost1:" in moved.fab("store-backups").ok().out
@@ -136,7 +132,6 @@ def test_it_backs_itself_up_and_its_host_boots_with_the_store_before_the_engine(
     wait_for(lambda: moved.fab("status").status == 0, 60, "the engines to see each other")
 
 
-@pytest.mark.long
 def test_a_service_becomes_a_container_again(moved):
     before = (network(moved), agent(moved))
     run_as(moved, "container")

@@ -66,6 +66,7 @@ def shop(deployed):
     return deployed
 
 
+@on_both
 def test_a_healthy_way_between_two_hosts_and_the_packet_at_each_hop(shop):
     before = shop.state()
     svg = shop.folder / "way.svg"
@@ -120,6 +121,7 @@ def test_a_healthy_way_between_two_hosts_and_the_packet_at_each_hop(shop):
     )
 
 
+@pytest.mark.long
 @on_both
 def test_an_alias_and_a_port(shop):
     image = shop.wanted()["images"]["probe"]
@@ -134,6 +136,7 @@ def test_an_alias_and_a_port(shop):
     assert "8080" in ran.out, "it names the port at which something listens"
 
 
+@on_both
 def test_each_fault_is_at_its_hop_and_its_remedy_mends_it(shop):
     mac = {n: inspect(shop, h, n)["MacAddress"] for h, n in (("host1", "web"), ("host2", "db"))}
     address = inspect(shop, "host2", "db")["IPAddress"]
@@ -261,4 +264,6 @@ def pid(bed, host, name):
 
 
 def overlay(bed, host):
-    return bed.do(host, "ls /var/run/docker/netns | grep -- -").strip()
+    """The name of its namespace. A swarm has a second one, for ingress."""
+    network = "$(docker network inspect -f '{{slice .Id 0 10}}' overweave)"
+    return bed.do(host, f"ls /var/run/docker/netns | grep -- -{network}").strip()
