@@ -16,7 +16,7 @@ REPLACEMENT = "\ufffd"
 def one_line(text: object, limit: int = NOTICE) -> str:
     """The text without control characters, line breaks, direction marks and lone surrogates, cut to
     ``limit``."""
-    clean = "".join(c if c.isprintable() else " " for c in str(text)[: limit + 1]).strip()
+    clean = _replaced(str(text)[: limit + 1], lambda c: " ").strip()
     return clean if len(clean) <= limit else f"{clean[: limit - 2]} …"
 
 
@@ -33,19 +33,17 @@ def lines(text: str) -> str:
     This is the last filter for everything that is printed. It can't tell our own line breaks from others, so
     a value that must stay on its line goes through `one_line` first.
     """
-    return _each_line(text, lambda c: REPLACEMENT)
+    return _replaced(text, lambda c: REPLACEMENT, keep="\n\t")
 
 
 def escaped(text: str) -> str:
     """For logs, which must keep every byte: control characters become ``\\x1b``, and line breaks stay."""
-    return _each_line(text, lambda c: c.encode("unicode_escape").decode())
+    return _replaced(text, lambda c: c.encode("unicode_escape").decode(), keep="\n\t")
 
 
-def _each_line(text: str, replace: Callable[[str], str]) -> str:
-    # Nearly all lines are harmless, and checking each character of a megabyte takes 0.1 s.
-    return "\n".join(
-        line
-        if line.isprintable()
-        else "".join(c if c.isprintable() or c == "\t" else replace(c) for c in line)
-        for line in text.split("\n")
-    )
+def _replaced(text: str, replace: Callable[[str], str], keep: str = "") -> str:
+    if text.isprintable():
+        return text
+    # Each different character once: a loop over a megabyte takes 0.1 s.
+    unsafe = {ord(c): replace(c) for c in set(text) if not c.isprintable() and c not in keep}
+    return text.translate(unsafe) if unsafe else text

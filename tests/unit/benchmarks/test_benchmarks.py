@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import itertools
 import json
 import xml.etree.ElementTree as ET
@@ -48,7 +47,7 @@ def test_two_revisions_have_their_ratio():
 
 
 def test_an_unknown_revision_is_refused():
-    with pytest.raises(argparse.ArgumentTypeError, match="'nowhere' is no revision"):
+    with pytest.raises(ArgumentTypeError, match="'nowhere' is no revision"):
         revision("nowhere")
 
 
