@@ -324,7 +324,7 @@ def test_a_proof_without_an_underlay_has_one_plane(page):
 def test_what_can_not_be_checked_without_perl_is_named(page):
     shown = page(without_perl())
     assert shown.text("#more").startswith(
-        "Not checked\nudp, connect, isolation, and the underlay of these hosts: there is no Perl on host2."
+        "Not checked\nudp, connect, isolation, and the underlay of these hosts: there is no Python on host2."
     )
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from tests.lab.bed import SLOT
 
+from overweave.core.command import Result
 from overweave.core.model import Access, Host
 
 PREFIX = f"owpair{SLOT}-"
@@ -45,6 +46,11 @@ class Space:
         ours.sendall(command.stdin_bytes())
         self.processes.append(process)
         return ours
+
+    def ask(self, *queries):
+        prefix = ("ip", "netns", "exec", self.name, "/usr/bin/env", f"PATH={self.path}")
+        done = {q: subprocess.run((*prefix, *q.words), capture_output=True, text=True) for q in queries}
+        return tuple(Result(query, ran.returncode, ran.stdout, ran.stderr) for query, ran in done.items())
 
     @property
     def process(self):

@@ -12,10 +12,11 @@ from tests.contract.spaces import NETWORK, ONE, THREE, TWO, must
 from overweave.core.parallel import Cancel
 from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
-from overweave.overlay.proof.agent_report import LIMIT, READY, ROLE, AgentReport
-from overweave.overlay.proof.agents import AT_ONCE, PAYLOAD, ProbeEndpoint, run_checks
+from overweave.overlay.agent_stages import READY, reaches
+from overweave.overlay.proof.agent_report import AgentReport
+from overweave.overlay.proof.agents import LIGHT, ProbeEndpoint, run_checks
 from overweave.overlay.proof.matrix import Verdict
-from overweave.remote.perl_program import Program
+from overweave.remote.agent import Program
 
 pytestmark = pytest.mark.lab
 
@@ -46,22 +47,22 @@ def pids(spaces):
 def check(spaces, pids):
     """Make checks between namespaces, which hold nothing afterwards. Answers, and seconds that it took."""
 
-    def run(*names, checks=PACKETS, patience=1.0, mtu=1500, avoid=None):
+    def run(*names, checks=PACKETS, timeout=1.0, mtu=1500, avoid=None):
         names = names or tuple(spaces)
-        stands = {n: ProbeEndpoint(n, "", spaces[n].address, pids[n]) for n in names}
+        endpoints = {n: ProbeEndpoint(n, "", spaces[n].address, pids[n]) for n in names}
         wanted = {(a, b): checks for a in names for b in names if a != b}
-        return asked({n: spaces[n] for n in names}, stands, wanted, patience, mtu, avoid)
+        return asked({n: spaces[n] for n in names}, endpoints, wanted, timeout, mtu, avoid)
 
     return run
 
 
-def asked(readers, stands, wanted, patience=1.0, mtu=1500, avoid=None):
+def asked(readers, endpoints, wanted, timeout=1.0, mtu=1500, avoid=None):
     cancel = Cancel()
     clock = SystemClock(cancel)
     began = clock.monotonic()
-    stands = {name: replace(its, name=its.name or "x") for name, its in stands.items()}
+    endpoints = {name: replace(its, name=its.name or "x") for name, its in endpoints.items()}
     found = run_checks(
-        readers, stands, wanted, mtu=mtu, patience=patience, avoid=avoid or {}, clock=clock, cancel=cancel
+        readers, endpoints, wanted, mtu=mtu, timeout=timeout, avoid=avoid or {}, clock=clock, cancel=cancel
     )
     took = clock.monotonic() - began
     for reader in readers.values():
@@ -122,7 +123,7 @@ def test_one_direction_alone_is_dead_and_only_datagrams_can_tell_which(spaces, c
     [
         (("-p", "icmp"), ("icmp", "mtu")),
         (("-p", "tcp"), ("connect", "tcp")),
-        # A way that swallows large packets and tells nobody: the stream stands still.
+        # A way that swallows large packets and tells nobody: the stream stalls.
         (("-m", "length", "--length", "1401:65535"), ("tcp", "mtu")),
     ],
     ids=["icmp", "tcp", "large packets"],
@@ -164,7 +165,7 @@ def test_a_slow_way_is_waited_for_as_long_as_something_moves(spaces, check):
     spaces[ONE].do("tc", "qdisc", "add", "dev", "eth0", "root", *slow)
     answers, took = check(ONE, TWO)
     assert red(answers) == {}
-    assert took > 2, "8 Mbit at 4 Mbit/s, although the patience is of 1 s"
+    assert took > 2, "8 Mbit at 4 Mbit/s, although the timeout is of 1 s"
 
 
 PROXY = """\
@@ -235,11 +236,11 @@ while True:
 def named(spaces, pids, names):
     """Check of ONE that the names of containers in TWO are resolved."""
     readers = {ONE: spaces[ONE]} | {name: replace(spaces[TWO]) for name in names}
-    stands = {
+    endpoints = {
         name: ProbeEndpoint(name, f"{name}.example", its.address, pids[its.name])
         for name, its in readers.items()
     }
-    answers, _ = asked(readers, stands, {(ONE, name): ("dns",) for name in names}, patience=2.0)
+    answers, _ = asked(readers, endpoints, {(ONE, name): ("dns",) for name in names}, timeout=2.0)
     return {name: answers.verdicts[ONE, name]["dns"] for name in names}
 
 
@@ -334,7 +335,7 @@ def test_a_stranger_on_the_network_with_packets_and_connections_without_end_chan
     spaces[TWO].do("sysctl", "-w", "net.ipv4.ip_local_port_range=40000 40009")
     spaces[TWO] = Few(spaces[TWO])
     with running(spaces[THREE], "python3", "-c", HOSTILE, spaces[TWO].address) as stranger:
-        answers, took = check(ONE, TWO, patience=3.0)
+        answers, took = check(ONE, TWO, timeout=3.0)
         assert stranger.poll() is None
     assert answers.lost == {}
     assert red(answers) == {}
@@ -361,13 +362,13 @@ def test_without_a_free_file_number_it_goes_on_without_turning_in_circles(spaces
     spaces[TWO].do("sysctl", "-w", "net.ipv4.ip_local_port_range=40000 40009")
     for n in range(100, 130):
         must("ip", "-n", THREE, "address", "add", f"{NETWORK}.{n}/24", "dev", "eth0")
-    report = AgentReport(TOKEN)
+    report = AgentReport()
     program, clock, cancel = started(Few(spaces[TWO]), pids[TWO], report)
     with running(spaces[THREE], "python3", "-c", CROWD, spaces[TWO].address):
         process = spaces[TWO].process
         wait_for(lambda: len(os.listdir(f"/proc/{process.pid}/fd")) >= 38, 10, "that it holds all it can")
         program.tell(["light"])
-        assert program.listen(lambda its: "light-done" in its.said, 5, clock, cancel)
+        assert reaches(program, LIGHT, 5, clock, cancel)
         before = ticks(process.pid)
         assert not program.listen(lambda its: False, 1.0, clock, cancel)
         assert ticks(process.pid) - before < 30, "hundredths of a second, in a second"
@@ -387,9 +388,9 @@ TOKEN = "0123456789abcdef"
 def started(space, pid, report, seconds=60):
     cancel = Cancel()
     clock = SystemClock(cancel)
-    words = (ROLE, report.token, "0", space.address, "1500", str(PAYLOAD), "1", str(seconds), str(AT_ONCE))
-    program = Program(space, "proof-agent.pl", words, report, limit=LIMIT, namespace=f"/proc/{pid}/ns/net")
-    assert program.listen(lambda its: READY in its.said, 10, clock, cancel)
+    arguments, namespace = (0, space.address, 1500, 1), f"/proc/{pid}/ns/net"
+    program = Program(space, "proof", TOKEN, arguments, report, seconds=seconds, namespace=namespace)
+    assert reaches(program, READY, 10, clock, cancel)
     assert len([line for line in space.listening() if space.address in line]) == 2
     return program, clock, cancel
 
@@ -397,7 +398,7 @@ def started(space, pid, report, seconds=60):
 @pytest.mark.parametrize("end", ["its stream ends", "it is killed", "nobody ends it"])
 def test_nothing_is_left_of_it_however_it_ends(spaces, pids, end):
     space = spaces[ONE]
-    program, *_ = started(space, pids[ONE], AgentReport(TOKEN), seconds=1)
+    program, *_ = started(space, pids[ONE], AgentReport(), seconds=3)
     if end == "its stream ends":
         program.close()
     elif end == "it is killed":
@@ -408,11 +409,11 @@ def test_nothing_is_left_of_it_however_it_ends(spaces, pids, end):
 
 
 def test_an_address_that_is_not_the_containers_is_a_reason_not_to_take_part(spaces, pids):
-    stands = {
+    endpoints = {
         ONE: ProbeEndpoint(ONE, "x", spaces[ONE].address, pids[ONE]),
         TWO: ProbeEndpoint(TWO, "x", "10.9.9.9", pids[TWO]),
     }
     wanted = {(ONE, TWO): PACKETS, (TWO, ONE): PACKETS}
-    answers, _ = asked({ONE: spaces[ONE], TWO: spaces[TWO]}, stands, wanted)
+    answers, _ = asked({ONE: spaces[ONE], TWO: spaces[TWO]}, endpoints, wanted)
     assert answers.lost == {TWO: "the checks can't be made: EADDRNOTAVAIL"}
     assert answers.verdicts == {(ONE, TWO): {}, (TWO, ONE): {}}

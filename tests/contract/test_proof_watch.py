@@ -26,17 +26,17 @@ def vxlan(vni, frame=FRAME):
 
 
 SEND = """
-use Socket;
-my ($to, $port, $from, $data) = @ARGV;
-my $esp = $port eq "esp";
-socket my $s, AF_INET, $esp ? SOCK_RAW : SOCK_DGRAM, $esp ? 50 : 17 or die $!;
-bind $s, pack_sockaddr_in($from, INADDR_ANY) if $from;
-defined send $s, pack("H*", $data), 0, pack_sockaddr_in($esp ? 0 : $port, inet_aton($to)) or die $!;
+import socket, sys
+to, port, source_port, data = sys.argv[1:]
+esp = port == "esp"
+sock = socket.socket(type=socket.SOCK_RAW, proto=50) if esp else socket.socket(type=socket.SOCK_DGRAM)
+sock.bind(("", int(source_port)))
+sock.sendto(bytes.fromhex(data), (to, 0 if esp else int(port)))
 """
 
 
 def send(spaces, source, target, port, data, from_port=0):
-    spaces[source].do("perl", "-e", SEND, spaces[target].address, str(port), str(from_port), data)
+    spaces[source].do("python3", "-ISc", SEND, spaces[target].address, str(port), str(from_port), data)
 
 
 @contextlib.contextmanager
@@ -109,10 +109,10 @@ def test_a_packet_that_passes_two_interfaces_counts_once(spaces):
     assert seen[ONE] == Traffic(0, 1)
 
 
-def test_without_perl_on_a_host_nothing_is_told(spaces, tmp_path):
+def test_a_host_without_python_is_left_out_and_the_others_are_watched(spaces, tmp_path):
     for tool in ("sh", "cat", "nsenter"):
         (tmp_path / tool).symlink_to(f"/usr/bin/{tool}")
     spaces[TWO].path = str(tmp_path)
     with watched(spaces) as seen:
-        pass
-    assert seen == {}
+        send(spaces, ONE, TWO, "esp", "00" * 40)
+    assert seen == {ONE: Traffic(0, 1)}

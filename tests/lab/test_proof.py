@@ -52,15 +52,15 @@ def test_checks_are_chosen_by_name(deployed):
 
 
 @on_both
-def test_without_perl_the_probes_own_tools_check(deployed):
-    deployed.do("host2", "mv /usr/bin/perl /usr/bin/perl.away")
-    deployed.undo.append(lambda: deployed.do("host2", "mv /usr/bin/perl.away /usr/bin/perl"))
+def test_busybox_checks_the_pairs_of_a_host_without_python(deployed):
+    deployed.do("host2", "mkdir /away && mv /usr/bin/python3* /away")
+    deployed.undo.append(lambda: deployed.do("host2", "mv /away/* /usr/bin && rmdir /away"))
     ran, found = proven(deployed)
-    assert "no Perl on host2: checking with the containers' own tools" in ran.err
+    assert "no Python on host2: checking these pairs with busybox" in ran.err
     assert found["between"] == "containers that stand on the network"
-    assert {frozenset(p["checks"]) for p in found["pairs"]} == {
-        frozenset({"dns", "icmp", "tcp", "mtu", "vxlan"})
-    }
+    for pair in found["pairs"]:
+        more = () if "host2" in (pair["from"], pair["to"]) else ("udp", "connect")
+        assert set(pair["checks"]) == {"dns", "icmp", "tcp", "mtu", "vxlan", *more}
     assert deployed.probes() == []
     deployed.drop("host1", "udp", 4789, "host2")
     _, found = proven(deployed, status=1)

@@ -102,7 +102,7 @@ def test_a_healthy_way_between_two_hosts_and_the_packet_at_each_hop(shop):
         assert times[0] == 0
     assert svg.read_text().startswith("<svg ")
     # What it started on the hosts has ended with it.
-    assert all("perl" not in shop.do(host, "ps -eo comm") for host in ("host1", "host2"))
+    assert all("python" not in shop.do(host, "ps -eo comm") for host in ("host1", "host2"))
     picture = shop.fab("trace", "web", "db").ok().out
     assert max(map(len, picture.partition("\nback ")[0].splitlines())) == 80
     assert "│ ✓ FDB entry 02:42:" in picture

@@ -27,7 +27,7 @@ RULES = "nft list table inet overweave 2> /dev/null || :"
 
 def stranger_sends(bed):
     """A frame of VXLAN from this machine, which is beside the hosts and not in their fleet."""
-    bed.machine("perl", "-e", SEND, f"{NET}.12", "4789", "0", vxlan(VNI))
+    bed.machine("python3", "-c", SEND, f"{NET}.12", "4789", "0", vxlan(VNI))
 
 
 def arrived(bed):

@@ -15,6 +15,9 @@ if TYPE_CHECKING:
 
     Action = Callable[[], object]
 
+BURST = 64
+"""An action takes at most this many packets or connections, so that a flood can't starve the others."""
+
 
 class Loop:
     def __init__(self) -> None:

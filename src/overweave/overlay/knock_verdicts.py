@@ -1,16 +1,22 @@
-"""What names and knocks prove about a service. Pure."""
+"""What names and SYN probes prove about a service. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from .knocks import CLOSED, Knock
+from overweave.core.ip import is_ipv6
+
+from .knocks import CLOSED, SynProbe
 from .proof.matrix import Verdict
 from .service_tasks import Placed
 
 MANY = 5
 UNKNOWN = "the name does not resolve"
+ENGINE_ANSWERS = (
+    "the port is open, but over IPv6 the engine answers in the task's place: the routing mesh forwards only "
+    "IPv4, and docker-proxy only complete connections"
+)
 NOT_LISTENING = "nothing listens at the port"
 
 
@@ -53,8 +59,8 @@ def judge_name(resolved: Collection[str], expected: Collection[str]) -> Verdict:
     return Verdict(not wrong, f"the name {' and '.join(wrong)}" if wrong else some(resolved))
 
 
-def judge_knocks(
-    knocks: Sequence[Knock],
+def judge_probes(
+    probes: Sequence[SynProbe],
     placed: Placed,
     watched: Collection[str],
     *,
@@ -62,7 +68,7 @@ def judge_knocks(
     every: bool = True,
     listens: bool = True,
 ) -> Verdict:
-    """Judges the knocks at one address and port. They must lead to the task ``only``, else to ``every``
+    """Judges the probes of one address and port. They must lead to the task ``only``, else to ``every``
     task, else to any. ``listens``: the port must be open.
 
     An answer alone proves nothing: without IPVS the balancer itself answers, and the engine holds published
@@ -70,23 +76,25 @@ def judge_knocks(
     """
     tasks = {only} if only else {task.name for task in placed.service.running}
     blind = tasks - {*watched}
-    lost = [knock for knock in knocks if not knock.answer]
-    missed = some(map(placed.label, tasks - blind - {knock.task for knock in knocks})) if every else ""
-    if mute := some(placed.label(knock.task) for knock in lost if knock.task):
+    lost = [probe for probe in probes if not probe.answer]
+    missed = some(map(placed.label, tasks - blind - {probe.task for probe in probes})) if every else ""
+    if mute := some(placed.label(probe.task) for probe in lost if probe.task):
         return Verdict(False, f"calls arrive at {mute}, and no answer comes back")
-    if len(lost) == len(knocks):
+    if len(lost) == len(probes):
         return Verdict(False, "no answer")
     if lost:
         return Verdict(False, "some calls get no answer" + (f", and none reaches {missed}" if missed else ""))
-    if astray := [knock for knock in knocks if knock.task not in tasks and (knock.task or not blind)]:
-        if all(knock.answer == CLOSED for knock in astray):
+    if astray := [probe for probe in probes if probe.task not in tasks and (probe.task or not blind)]:
+        if all(probe.answer == CLOSED for probe in astray):
             return Verdict(False, "calls are refused before they reach a task")
+        if all(is_ipv6(probe.source) and not probe.task for probe in astray):
+            return NotChecked(detail=ENGINE_ANSWERS)
         return Verdict(False, "something else than the task answers")
-    if listens and (closed := [knock for knock in knocks if knock.answer == CLOSED]):
-        where = some(placed.label(knock.task) for knock in closed if knock.task)
+    if listens and (closed := [probe for probe in probes if probe.answer == CLOSED]):
+        where = some(placed.label(probe.task) for probe in closed if probe.task)
         return Verdict(False, f"{NOT_LISTENING} in {where}" if where else "calls are refused")
     if missed:
         return Verdict(False, f"no call reaches {missed}")
     if blind:
         return NotChecked(detail="calls are answered, but not every task could be watched")
-    return Verdict(True, f"calls reach {some(placed.label(knock.task) for knock in knocks)}")
+    return Verdict(True, f"calls reach {some(placed.label(probe.task) for probe in probes)}")

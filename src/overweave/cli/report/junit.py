@@ -19,7 +19,7 @@ from .numbers import finite
 
 NOT_MEASURED = "not measured"
 LEFT_OUT = "left out on purpose: the fleet is large, or it was not asked for"
-NO_PERL = "could not be made: a host has no perl"
+NO_PYTHON = "could not be made: a host has no Python"
 
 
 def junit(result: Matrix, at: datetime) -> str:
@@ -83,7 +83,7 @@ def _overlay_case(
     verdict = pair.checks.get(check) if pair else None
     case = _case(suite, _case_name(source, target), verdict)
     if pair and check not in pair.wanted:
-        SubElement(case, "skipped", message=NO_PERL if without_perl else LEFT_OUT)
+        SubElement(case, "skipped", message=NO_PYTHON if without_perl else LEFT_OUT)
     else:
         _judge(case, verdict)
 

@@ -259,7 +259,7 @@ def _without_perl(result: Matrix) -> Iterator[Text]:
     if result.impossible:
         yield Text(
             f"not checked: {', '.join(map(one_line, result.impossible))}, and the underlay of these hosts: "
-            f"there is no Perl on {named([*map(one_line, result.without_perl)])}",
+            f"there is no Python on {named([*map(one_line, result.without_perl)])}",
             style="yellow",
         )
 

@@ -131,7 +131,7 @@ def verdict(result: Trace) -> str:
     dead = [way for way in result.ways if way.echo and not way.echo.answered]
     if result.calls is not None and all(way.arrives for way in result.ways):
         if not is_red(result.calls.verdict):
-            return "not every task was checked: the hosts of all tasks must be given, and have Perl"
+            return "not every task was checked: the hosts of all tasks must be given, and have Python"
         if result.broken is None:
             return (
                 "calls fail although pings pass: look for a rule that drops TCP in the sandboxes on the way"

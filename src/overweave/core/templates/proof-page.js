@@ -42,7 +42,7 @@ function more() {
     byId("more").append(make("div", [make("h2", "Left out on purpose"), make("p", `${left.map(([check, count]) => `${check} on ${plural(count, "pair")}`).join(", ")}: in a large fleet each host makes these checks with some neighbours only.`)]));
   }
   if (proof.impossible.length) {
-    byId("more").append(make("div", [make("h2", "Not checked"), make("p", `${proof.impossible.join(", ")}, and the underlay of these hosts: there is no Perl on ${proof.withoutPerl.join(", ")}.`)]));
+    byId("more").append(make("div", [make("h2", "Not checked"), make("p", `${proof.impossible.join(", ")}, and the underlay of these hosts: there is no Python on ${proof.withoutPerl.join(", ")}.`)]));
   }
   if (proof.isolation.length) byId("more").append(folded("Isolation", ["from", "must not reach", "answered"], proof.isolation.map(([a, b, c]) => [a, b, c || "nothing"]), proof.isolation.some((tried) => tried[2])));
   if (proof.traffic.length) byId("more").append(folded(`Packets between the hosts (${proof.encryption})`, ["from", "in clear", "encrypted", "wrong"], proof.traffic.map(([a, b, c, d]) => [a, b, c, d || "nothing"]), proof.traffic.some((row) => row[3])));

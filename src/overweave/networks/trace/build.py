@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
+from overweave.agent.ping import SMALL
 from overweave.core.model import VXLAN_OVERHEAD
 
 from . import between_hosts, through_tunnel
 from . import on_host as local
 from .capture import Capture, Place, Sight
-from .echo import SMALL, Echo
+from .echo import Echo
 from .ends import OWN, End, Switch, enter, switch
 from .model import Hop, Kind, Network, Problem, Sighting, Space, Trace, Way
 
@@ -184,7 +185,6 @@ def _with_seen(hop: Hop, capture: Capture) -> Hop:
         return min((s.seconds - start for s in sights), default=0.0) * 1000 if sights else None
 
     sight = next(iter((*requests, *replies)), None)
-    outer = f"{sight.outer_from} -> {sight.outer_to}, VNI {sight.vni}" if sight and sight.outer_from else ""
     return replace(
         hop,
         seen=Sighting(
@@ -194,7 +194,7 @@ def _with_seen(hop: Hop, capture: Capture) -> Hop:
             reply_after=after(replies),
             length=sight.length if sight else 0,
             ttl=sight.ttl if sight else 0,
-            outer=outer,
+            outer=sight.outer if sight else "",
         ),
     )
 

@@ -9,7 +9,7 @@ from overweave.core.errors import UsageError
 from overweave.core.parallel import each
 from overweave.core.printable import one_line
 from overweave.overlay.knock_verdicts import some
-from overweave.overlay.knocks import Spot, Wanted, knock
+from overweave.overlay.knocks import Request, Spot, send_probes
 from overweave.overlay.session import Session
 from overweave.remote.facts.attachments import Attachment, inspect_aliases, list_attachments
 from overweave.remote.facts.containers import ContainerFact
@@ -88,8 +88,8 @@ def find_alias(session: Session, client: ContainerFact, word: str, network: str 
     if not backends:
         return None
     spot = Spot(client.host, client.sandbox)
-    heard = knock(session, {spot: Wanted((name,))}, {}).heard[spot]
-    return in_order(Alias(name, tuple(backends), heard.names.get(name)), client)
+    response = send_probes(session, {spot: Request((name,))}, {}).by_spot[spot]
+    return in_order(Alias(name, tuple(backends), response.names.get(name)), client)
 
 
 def in_order(alias: Alias, client: ContainerFact) -> Alias:

@@ -1,6 +1,6 @@
 """Watches an echo request on its path: which interfaces of which namespaces see it, and when.
 
-A program in each namespace watches all interfaces there. It ends with its stream.
+`agent.trace_capture` in each namespace watches all interfaces there.
 """
 
 from __future__ import annotations
@@ -11,17 +11,17 @@ from dataclasses import dataclass, field
 
 from overweave.core.errors import Refused
 from overweave.core.parallel import Cancel, each
-from overweave.core.printable import one_line
 from overweave.core.protocols import Clock, Reader
-from overweave.remote.perl_program import Program
+from overweave.overlay.agent_stages import BYE, READY, StagedReport, reaches
+from overweave.remote.agent import Program
 
 SECONDS = 30
 """After this time a program ends by itself, should the connection be lost."""
 READY_SECONDS, BYE_SECONDS = 5.0, 3.0
-LIMIT = 1 << 20
-"""Bytes that are read from one program: five hundred lines need a tenth of it."""
-ROLE = "capture"
-NO_PERL = "no perl"
+_SAW = re.compile(
+    r"saw [0-9]{1,9} [0-9]{1,12}\.[0-9]{6} (request|reply) [0-9]{1,5} [0-9]{1,3}"
+    r"(( [0-9a-f.:]{2,45}){2} [0-9]{1,8})?"
+)
 
 
 @dataclass(frozen=True)
@@ -36,21 +36,16 @@ class Place:
 @dataclass(frozen=True)
 class Sight:
     """The packet on an interface, whose ``index`` is that of the link in its namespace. ``seconds`` come from
-    the host's clock. ``length`` is that of the inner packet in bytes. ``outer_from``, ``outer_to`` and
-    ``vni`` are of the VXLAN packet around it, "" and 0 without one."""
+    the host's clock. ``length`` is that of the inner packet in bytes. ``outer`` describes the VXLAN packet
+    around it, "" for none."""
 
     place: Place
     index: int
-    outgoing: bool
     reply: bool
     seconds: float
     length: int
     ttl: int
-    source: str
-    target: str
-    outer_from: str = ""
-    outer_to: str = ""
-    vni: int = 0
+    outer: str = ""
 
 
 @dataclass(frozen=True)
@@ -64,54 +59,18 @@ class Capture:
         return tuple(s for s in self.sights if (s.place, s.index, s.reply) == (place, index, reply))
 
 
-class Report:
-    """What one program said so far."""
+@dataclass
+class Report(StagedReport):
+    place: Place
+    sights: list[Sight] = field(default_factory=list)
 
-    def __init__(self, place: Place, token: str) -> None:
-        self.place = place
-        self.said: set[str] = set()
-        self.failed = ""
-        self.sights: list[Sight] = []
-        self._token = token
-
-    def line(self, data: bytes) -> None:
-        """Take in a line, and ignore one that makes no sense."""
-        token, _, rest = data.decode(errors="replace").strip().partition(" ")
-        if token != self._token:
-            return
-        if rest == f"{ROLE} missing perl":
-            self.failed = NO_PERL
-        elif rest in ("ready", "bye"):
-            self.said.add(rest)
-        elif rest.startswith("failed "):
-            self.failed = one_line(rest.removeprefix("failed "), 200)
-        elif match := _SAW.fullmatch(rest):
-            outer = match["outer_from"] != "-"
+    def read_result(self, words: list[str]) -> None:
+        if _SAW.fullmatch(" ".join(words)):
+            _, index, seconds, kind, length, ttl, *vxlan = words
+            outer = "{} -> {}, VNI {}".format(*vxlan) if vxlan else ""
             self.sights.append(
-                Sight(
-                    place=self.place,
-                    index=int(match["index"]),
-                    outgoing=match["way"] == "out",
-                    reply=match["what"] == "reply",
-                    seconds=float(match["seconds"]),
-                    length=int(match["length"]),
-                    ttl=int(match["ttl"]),
-                    source=match["source"],
-                    target=match["target"],
-                    outer_from=match["outer_from"] if outer else "",
-                    outer_to=match["outer_to"] if outer else "",
-                    vni=int(match["vni"]) if outer else 0,
-                )
+                Sight(self.place, int(index), kind == "reply", float(seconds), int(length), int(ttl), outer)
             )
-
-
-_ADDRESS = r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}"
-_OUTER = r"[0-9a-f.:]{2,45}"
-_SAW = re.compile(
-    r"saw (?P<index>[0-9]{1,9}) (?P<way>in|out) (?P<what>request|reply) (?P<seconds>[0-9]{1,12}\.[0-9]{6}) "
-    rf"(?P<length>[0-9]{{1,5}}) (?P<ttl>[0-9]{{1,3}}) (?P<source>{_ADDRESS}) (?P<target>{_ADDRESS}) "
-    rf"(?P<outer_from>-|{_OUTER}) (?P<outer_to>-|{_OUTER}) [0-9]{{1,3}} (?P<vni>[0-9]{{1,8}})"
-)
 
 
 def watch(
@@ -126,33 +85,28 @@ def watch(
 ) -> Capture:
     """Watch all places while ``during`` runs. ``port`` is VXLAN's (UDP).
 
-    Raises `Refused` if a host has no perl, and `ConnectionProblem`.
+    Raises `Refused` if a host has no Python, and `ConnectionProblem`.
     """
-    reports = {place: Report(place, token) for place in places}
+    reports = {place: Report(place) for place in places}
     programs: dict[Place, Program[Report]] = {}
 
     def start(place: Place) -> None:
-        report = reports[place]
-        words = (ROLE, token, str(port), str(SECONDS))
+        host, report = readers[place.host], reports[place]
         programs[place] = Program(
-            readers[place.host], "trace-capture.pl", words, report, limit=LIMIT, namespace=place.path
+            host, "trace_capture", token, (port,), report, seconds=SECONDS, namespace=place.path
         )
-        programs[place].listen(
-            lambda said: "ready" in said.said or bool(said.failed), READY_SECONDS, clock, cancel
-        )
-        if report.failed == NO_PERL:
-            raise Refused(
-                "--capture needs Perl, which is missing",
-                host=place.host,
-                hint="install perl-base, or leave --capture out",
-            )
-        if "ready" not in report.said:
+        if not reaches(programs[place], READY, READY_SECONDS, clock, cancel):
             report.failed = report.failed or "the program that watches did not start"
+        if programs[place].no_python:
+            raise Refused(
+                "--capture needs Python 3.8 or later, which is missing",
+                host=place.host,
+                hint="install python3, or leave --capture out",
+            )
 
     def stop(place: Place) -> None:
-        if not reports[place].failed:
-            programs[place].tell(["end"])
-            programs[place].listen(lambda said: "bye" in said.said, BYE_SECONDS, clock, cancel)
+        programs[place].tell(["end"])
+        reaches(programs[place], BYE, BYE_SECONDS, clock, cancel)
 
     try:
         each(places, start, cancel=cancel).all()

@@ -3,24 +3,22 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from contextlib import closing
+from dataclasses import dataclass, field
 
-from overweave.core.command import Query, Result, query_script
-from overweave.core.render import script
+from overweave.agent.ping import SMALL
+from overweave.core.command import Result, query
+from overweave.core.parallel import Cancel
+from overweave.core.protocols import Clock, Reader
+from overweave.overlay.agent_stages import BYE, StagedReport, reaches
+from overweave.overlay.proof.agent_report import SERIES
+from overweave.remote.agent import Program
 
-SMALL = 84
-"""Bytes of a small request with its IP header."""
-# The host's own programs run in the container's network, so its image may be empty. nsenter is part of
-# util-linux; ping is often not installed.
-_ECHO = """\
-if command -v perl >/dev/null; then exec nsenter --net="$1" perl -e "$2" "$3" "$4" "$5"; fi
-command -v ping >/dev/null || { echo "$3 missing"; exit; }
-ask() { nsenter --net="$1" ping -n -W 1 -c "$2" -i 0.2 -M do -s "$3" "$4" 2>/dev/null; }
-counts='s/^\\([0-9]* packets transmitted, [0-9]* \\).*/\\1/p; s,^r[^=]*= \\([0-9.]*\\)/.*,\\1,p'
-tell() { printf '%s ping %s %s\\n' "$1" "$2" "$(sed -n "$counts" | tr '\\n' ' ')"; }
-ask "$1" 3 56 "$4" | tell "$3" small
-ask "$1" 1 "$(($5 - 28))" "$4" | tell "$3" full
-"""
+SECONDS = 10
+HEADERS = 28
+"""Bytes of IP and ICMP, which ping does not count."""
+NOT_FOUND = 127
+NOT_SENT = "the packets could not be sent from the container's network"
 UNREACHABLE = {
     (3, 0): "network unreachable",
     (3, 1): "host unreachable: nobody answers ARP for the address",
@@ -29,7 +27,7 @@ UNREACHABLE = {
     (3, 9): "prohibited by a firewall",
     (3, 10): "prohibited by a firewall",
     (3, 13): "prohibited by a firewall",
-    (11, 0): "TTL exceeded: it went in circles",
+    (11, 0): "TTL exceeded: there is a routing loop",
 }
 """ICMP messages by type and code."""
 
@@ -66,50 +64,57 @@ class Echo:
         return self.answered and self.full.answered > 0
 
 
-def echo_query(sandbox: str, address: str, *, size: int, token: str) -> Query:
-    """``sandbox`` is the path of the namespace to send from. ``size`` is the largest packet's in bytes.
-    ``token`` are 16 hex digits that the packets carry."""
-    text = script("agent-base.pl") + script("trace-echo.pl")
-    return query_script(_ECHO, sandbox, text, token, address, str(size))
+@dataclass
+class EchoReport(StagedReport):
+    """What `agent.trace_echo` reports."""
 
+    counts: dict[str, Count] = field(default_factory=dict)
+    refusals: list[str] = field(default_factory=list)
 
-def parse_echo(result: Result, *, size: int, token: str) -> Echo:
-    """Lines that make no sense are ignored."""
-    counts = {"small": Count(0, 0), "full": Count(0, 0)}
-    refusals: list[str] = []
-    problem = ""
-    sent_any = False
-    for line in result.stdout.splitlines():
-        if line == f"{token} missing":
-            problem = "neither perl nor ping is on the host"
-        elif match := _ECHOED.fullmatch(line.removeprefix(f"{token} ")):
-            sent_any = True
-            trip = None if match["trip"] == "-" else float(match["trip"])
-            counts[match["kind"]] = Count(
-                int(match["sent"]), int(match["answered"]), trip, match["errno"].removeprefix("-")
+    def read_result(self, words: list[str]) -> None:
+        line = " ".join(words)
+        if re.fullmatch(f"echo (small|full) {SERIES}", line):
+            _, kind, sent, answered, trip, errno = words
+            self.counts[kind] = Count(
+                int(sent), int(answered), None if trip == "-" else float(trip), errno.strip("-")
             )
-        elif match := _PINGED.fullmatch(line.removeprefix(f"{token} ").rstrip()):
-            # Without counts, ping did not even start.
-            sent_any = sent_any or match["sent"] is not None
-            trip = float(match["trip"]) if match["trip"] else None
-            counts[match["kind"]] = Count(int(match["sent"] or 0), int(match["answered"] or 0), trip)
-        elif (match := _REFUSED.fullmatch(line.removeprefix(f"{token} "))) and len(refusals) < 3:
-            why = UNREACHABLE.get((int(match["type"]), int(match["code"])), "unreachable")
-            mtu = f", {match['mtu']} bytes at the most" if match["mtu"] != "0" and "large" in why else ""
-            refusals.append(f"{match['by']} says: {why}{mtu}")
-    if not sent_any and not problem:
-        problem = "the packets could not be sent from the container's network"
-    return Echo(counts["small"], counts["full"], size, tuple(dict.fromkeys(refusals)), problem)
+        elif re.fullmatch(r"refused [0-9]{1,3} [0-9]{1,3} [0-9.]{7,15} [0-9]{1,5}", line):
+            _, kind, code, sender, mtu = words
+            why = UNREACHABLE.get((int(kind), int(code)), "unreachable")
+            limit = f", {mtu} bytes at the most" if mtu != "0" and "large" in why else ""
+            self.refusals.append(f"{sender} says: {why}{limit}")
+
+    def echo(self, size: int) -> Echo:
+        small, full = (self.counts.get(kind, Count(0, 0)) for kind in ("small", "full"))
+        return Echo(
+            small, full, size, tuple(dict.fromkeys(self.refusals[:3])), "" if self.counts else NOT_SENT
+        )
 
 
-_ECHOED = re.compile(
-    r"echo (?P<kind>small|full) (?P<sent>[0-9]{1,3}) (?P<answered>[0-9]{1,3}) "
-    r"(?P<trip>-|[0-9]{1,6}\.[0-9]{1,6}) (?P<errno>-|E[A-Z0-9]{1,20})"
-)
-_PINGED = re.compile(
-    r"ping (?P<kind>small|full)(?: (?P<sent>[0-9]{1,3}) packets transmitted, (?P<answered>[0-9]{1,3})"
-    r"(?: +(?P<trip>[0-9]{1,6}\.[0-9]{1,6}))?)?"
-)
-_REFUSED = re.compile(
-    r"refused (?P<type>[0-9]{1,3}) (?P<code>[0-9]{1,3}) (?P<by>[0-9.]{7,15}) (?P<mtu>[0-9]{1,5})"
-)
+def send_echoes(
+    reader: Reader, sandbox: str, address: str, *, size: int, token: str, clock: Clock, cancel: Cancel
+) -> Echo:
+    """``sandbox`` is the path of the namespace to send from: the host's own programs run there, so the image
+    may be empty. ``size`` is the largest packet's in bytes. The packets contain ``token``, 16 hex digits."""
+    program = Program(
+        reader, "trace_echo", token, (address, size), EchoReport(), seconds=SECONDS, namespace=sandbox
+    )
+    with closing(program):
+        reaches(program, BYE, SECONDS, clock, cancel)
+    if not program.no_python:
+        return program.report.echo(size)
+    ping = ("nsenter", f"--net={sandbox}", "ping", "-n", "-W", "1", "-i", "0.2", "-M", "do")
+    pings = (
+        query(*ping, "-c", n, "-s", str(each - HEADERS), address) for n, each in (("3", SMALL), ("1", size))
+    )
+    small, full = reader.ask(*pings)
+    problem = "" if parse_ping(small).sent else NOT_SENT
+    if small.status == NOT_FOUND:
+        problem = "the host has neither Python nor ping"
+    return Echo(parse_ping(small), parse_ping(full), size, problem=problem)
+
+
+def parse_ping(result: Result) -> Count:
+    counts = re.search(r"^([0-9]{1,3}) packets transmitted, ([0-9]{1,3}) ", result.stdout, re.M)
+    trip = re.search(r"^r[^=]*= ([0-9]{1,6}\.[0-9]{1,6})/", result.stdout, re.M)
+    return Count(int(counts[1]), int(counts[2]), float(trip[1]) if trip else None) if counts else Count(0, 0)

@@ -104,7 +104,12 @@ def _send_both(
 
 
 def _send(session: Session, source: End, target: End, token: str) -> Echo:
-    size = size_of(source)
-    query = echo.echo_query(source.container.sandbox, target.endpoint.address, size=size, token=token)
-    (result,) = session.hosts[source.side.host].ask(query)
-    return echo.parse_echo(result, size=size, token=token)
+    return echo.send_echoes(
+        session.hosts[source.side.host],
+        source.container.sandbox,
+        target.endpoint.address,
+        size=size_of(source),
+        token=token,
+        clock=session.clock,
+        cancel=session.cancel,
+    )

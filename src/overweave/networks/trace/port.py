@@ -4,22 +4,23 @@ from __future__ import annotations
 
 import re
 from contextlib import closing
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 
 from overweave.core.command import query_script
 from overweave.core.errors import UsageError
 from overweave.core.printable import one_line
-from overweave.overlay.knocks import CLOSED, OPEN, Spot, Wanted, knock
+from overweave.overlay.agent_stages import BYE, READY, StagedReport, reaches
+from overweave.overlay.knocks import CLOSED, OPEN, Request, Spot, send_probes
 from overweave.overlay.session import Session
+from overweave.remote.agent import Program
 from overweave.remote.facts.containers import ContainerFact
 from overweave.remote.facts.parsing import number
-from overweave.remote.perl_program import Program
 
 TCP, UDP = "tcp", "udp"
 DOCKER_DNS = "127.0.0.11"
 """The engine listens there in each container, at ports of its choice."""
 EVERY_ADDRESS = ("0.0.0.0", "*", "::")  # noqa: S104
-SECONDS = 10.0
+SECONDS = 10
 _SOCKETS = 'nsenter --net="$1" ss -ln "--$2" | head -n 1000'
 
 
@@ -86,11 +87,11 @@ def check_port(
     check = with_sockets(PortCheck(port, its.address), sockets.stdout)
     here, there = Spot(source.host, source.sandbox), Spot(target.host, target.sandbox)
     if port.protocol == UDP:
-        return _send_datagrams(session, check, here, there, own.address)
-    done = knock(session, {here: Wanted(knocks={(its.address, port.number): 1})}, {there: target.name})
-    if problem := done.heard[here].problem:
+        return send_datagrams(session, check, here, there, own.address)
+    done = send_probes(session, {here: Request(probes={(its.address, port.number): 1})}, {there: target.name})
+    if problem := done.by_spot[here].problem:
         return replace(check, problem=problem)
-    (probe,) = done.heard[here].knocks[its.address, port.number]
+    (probe,) = done.by_spot[here].probes[its.address, port.number]
     arrives = bool(probe.task or probe.answer == OPEN) if done.watched else None
     return replace(check, arrives=arrives, answer=probe.answer)
 
@@ -107,29 +108,20 @@ def with_sockets(check: PortCheck, table: str) -> PortCheck:
     return replace(check, bound=bound, other_ports=tuple(sorted(ports)))
 
 
-def _send_datagrams(session: Session, check: PortCheck, here: Spot, there: Spot, source: str) -> PortCheck:
-    def start(spot: Spot, role: str, peer: str) -> closing[Program[_Report]]:
-        words = (role, UDP, peer, str(check.port.number))
-        host = session.hosts[spot.host]
-        return closing(Program(host, "trace-udp.pl", words, _Report(), limit=1024, namespace=spot.path))
+def send_datagrams(session: Session, check: PortCheck, here: Spot, there: Spot, source: str) -> PortCheck:
+    def start(spot: Spot, role: str, peer: str) -> closing[Program[StagedReport]]:
+        host, arguments = session.hosts[spot.host], (role, peer, check.port.number)
+        return closing(
+            Program(
+                host, "udp_probe", UDP, arguments, StagedReport(), seconds=3 * SECONDS, namespace=spot.path
+            )
+        )
 
-    def hear(program: Program[_Report], word: str, seconds: float = SECONDS) -> bool:
-        said = program.report.words
-        program.listen(lambda _: bool({word, "perl"} & said), seconds, session.clock, session.cancel)
-        return word in said
-
+    clock, cancel = session.clock, session.cancel
     with start(there, "watch", source) as watcher:
-        watching = hear(watcher, "ready")
+        watching = reaches(watcher, READY, SECONDS, clock, cancel)
         with start(here, "send", check.address) as sender:
-            if not hear(sender, "bye"):
-                return replace(check, problem=f"that needs Perl on {here.host}, and a running container")
-        arrives = hear(watcher, "arrived", 1.0) if watching else None
-    return replace(check, arrives=arrives, answer=CLOSED if "refused" in sender.report.words else "")
-
-
-@dataclass
-class _Report:
-    words: set[str] = field(default_factory=set)
-
-    def line(self, data: bytes, /) -> None:
-        self.words.update(data.decode(errors="replace").split())
+            if not reaches(sender, BYE, SECONDS, clock, cancel):
+                return replace(check, problem=f"that needs Python on {here.host}, and a running container")
+        arrives = reaches(watcher, "arrived", 1.0, clock, cancel) if watching else None
+    return replace(check, arrives=arrives, answer=CLOSED if "refused" in sender.report.stages else "")

@@ -8,8 +8,8 @@ from dataclasses import replace
 from overweave.core.errors import Refused, UsageError
 from overweave.core.parallel import each
 from overweave.core.printable import one_line
-from overweave.overlay.knock_verdicts import judge_knocks, some
-from overweave.overlay.knocks import Knock, Spot, Wanted, knock
+from overweave.overlay.knock_verdicts import judge_probes, some
+from overweave.overlay.knocks import Request, Spot, SynProbe, send_probes
 from overweave.overlay.service_tasks import Placed, find_tasks
 from overweave.overlay.session import Session
 from overweave.remote.facts.containers import ContainerFact, Endpoint
@@ -63,8 +63,8 @@ def trace(
         seen = f"{client.host} has no balancer for {endpoint.network}, as Docker makes one since 18.09"
         return replace(result, stopped=Stopped(seen, restart(client.host)))
     session.progress("", f"calling {service.name}")
-    resolved, knocks, calls = _call(session, client, placed, endpoint.network_id, port)
-    task = _to_follow(client, placed, knocks, endpoint.network_id)
+    resolved, probes, calls = _call(session, client, placed, endpoint.network_id, port)
+    task = _to_follow(client, placed, probes, endpoint.network_id)
     if placed.containers[task].id == sender.id:
         seen = f"{client.name} is itself the task that {service.name} leads to"
         return replace(result, stopped=Stopped(seen, "name another container as the client"))
@@ -135,30 +135,30 @@ def _table(session: Session, host: str, service: Service, network: str) -> balan
 
 def _call(
     session: Session, client: ContainerFact, placed: Placed, network: str, port: Port | None
-) -> tuple[frozenset[str], list[Knock], Calls]:
+) -> tuple[frozenset[str], list[SynProbe], Calls]:
     """What the service's name resolves to, and what became of calls to it."""
     service, spot = placed.service, Spot(client.host, client.sandbox)
     name, tasks, virtual = service.name_on(network), service.on(network), service.virtual.get(network)
     times = {virtual: TURNS * len(tasks)} if virtual else dict.fromkeys(tasks, 1)
     number = port.number if port else placed.port
-    wanted = Wanted((name,), {(address, number): count for address, count in times.items()})
-    done = knock(session, {spot: wanted}, placed.spots)
-    heard = done.heard[spot]
-    if heard.problem:
+    wanted = Request((name,), {(address, number): count for address, count in times.items()})
+    done = send_probes(session, {spot: wanted}, placed.spots)
+    response = done.by_spot[spot]
+    if response.problem:
         raise Refused(
-            f"{service.name} can't be called: {heard.problem}",
+            f"{service.name} can't be called: {response.problem}",
             host=client.host,
             hint="a trace to the container of one of its tasks needs no call",
         )
-    knocks = [its for at_one in heard.knocks.values() for its in at_one]
-    verdict = judge_knocks(knocks, placed, done.watched, listens=bool(port or placed.listening))
-    seen_as = tuple(sorted({its.seen_as for its in knocks if its.task}))
-    return heard.names.get(name, frozenset()), knocks, Calls(some(times), number, verdict, seen_as)
+    probes = [its for at_one in response.probes.values() for its in at_one]
+    verdict = judge_probes(probes, placed, done.watched, listens=bool(port or placed.listening))
+    seen_as = tuple(sorted({its.seen_as for its in probes if its.task}))
+    return response.names.get(name, frozenset()), probes, Calls(some(times), number, verdict, seen_as)
 
 
-def _to_follow(client: ContainerFact, placed: Placed, knocks: Sequence[Knock], network: str) -> str:
+def _to_follow(client: ContainerFact, placed: Placed, probes: Sequence[SynProbe], network: str) -> str:
     """The task whose path says the most: one that did not answer, and one on another host."""
-    answered = {its.task for its in knocks if its.answer}
+    answered = {its.task for its in probes if its.answer}
     tasks = {name: its for name, its in placed.containers.items() if its.endpoint(network)}
     return min(
         tasks, key=lambda t: (t in answered, tasks[t].host == client.host, tasks[t].id == client.id, t)

@@ -1,4 +1,4 @@
-"""Checks made with a probe container's own tools, on fleets where a host has no Perl.
+"""Checks made with a probe container's own tools, for the pairs in which a host has no Python.
 
 One `docker exec` on each host makes all its checks; one for each pair would take minutes with 25 hosts. The
 script needs only what every busybox image since 1.30 has.
@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from overweave.agent.transfer import PAYLOAD
 from overweave.core.command import change_script
 from overweave.core.parallel import Cancel, each
 from overweave.core.printable import one_line
 from overweave.core.protocols import Writer
 from overweave.core.render import script
 
-from .agents import PAYLOAD, ProbeEndpoint
+from .agents import ProbeEndpoint
 from .matrix import Verdict
 
 PORTS = range(20000, 30000)

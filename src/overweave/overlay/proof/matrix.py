@@ -175,8 +175,8 @@ class Traffic:
 @dataclass(frozen=True)
 class Matrix:
     """``between`` describes the containers of the pairs. ``left_out`` counts, for each check, the pairs that
-    a large fleet skips on purpose. ``without_perl``: because of these hosts, all checks were made with the
-    probes' own tools, which lack some. ``outside`` are attempts to reach something beyond the network.
+    a large fleet skips on purpose. ``without_perl`` are the hosts without Python: busybox checked their
+    pairs, and lacks some checks. ``outside`` are attempts to reach something beyond the network.
 
     ``encryption`` names what encrypts the packets between the hosts, "" if the overlay is not said to be
     encrypted or if that was not to be checked. ``traffic`` has what each host sent meanwhile.
@@ -247,10 +247,10 @@ class Matrix:
 
     @property
     def impossible(self) -> tuple[str, ...]:
-        """Chosen checks that can't be made without Perl."""
+        """Chosen checks that the hosts without Python could not make."""
         if not self.without_perl:
             return ()
-        possible = {check for pair in self.pairs for check in pair.wanted}
+        possible = {c for pair in self.pairs if pair.source in self.without_perl for c in pair.wanted}
         of_all = ("isolation", *(["clear"] if self.encryption else []))
         return (*(check for check in self.checks if check not in possible), *of_all)
 

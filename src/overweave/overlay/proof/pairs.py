@@ -81,21 +81,24 @@ def prove(
             endpoints,
             chosen,
             mtu=place.mtu,
-            patience=choice.patience,
+            timeout=choice.patience,
             avoid=avoid,
             clock=clock,
             cancel=cancel,
         )
-        wanted, verdicts, lost = chosen, answers.verdicts, answers.lost
-        if answers.no_perl:
-            lacking = ", ".join(sorted(answers.no_perl))
-            progress("", f"no Perl on {lacking}: checking with the containers' own tools")
-            wanted, lost = _without_perl(chosen, lacking), {}
+        wanted, verdicts = chosen, answers.verdicts
+        if answers.no_python and chosen:
+            lacking = ", ".join(sorted(answers.no_python))
+            progress("", f"no Python on {lacking}: checking these pairs with busybox")
+            reduced = _without_python(chosen, answers.no_python)
             if on_anchors:
                 stack.enter_context(
                     probes.serving(writers, endpoints, image=place.image, port=port, cancel=cancel)
                 )
-            verdicts = busybox.run_checks(writers, endpoints, wanted, port=port, mtu=place.mtu, cancel=cancel)
+            measured = busybox.run_checks(
+                writers, endpoints, reduced, port=port, mtu=place.mtu, cancel=cancel
+            )
+            wanted, verdicts = chosen | reduced, {**verdicts, **measured}
         traffic = stop_watching()
         tunnels = Tunnels(place, endpoints, before, gather_namespaces(writers, place, cancel))
     matrix = Matrix(
@@ -107,12 +110,12 @@ def prove(
         checks=choice.overlay,
         between=ANCHORS if on_anchors else "containers made for this proof",
         left_out=left_out(chosen, choice),
-        without_perl=tuple(sorted(answers.no_perl)),
+        without_perl=tuple(sorted(answers.no_python)),
         isolation=tuple(_isolation_results(hosts, avoid, answers)),
         encryption=place.encryption.name if place.encryption and chosen else "",
         traffic=traffic,
     )
-    return Observed(matrix, tunnels.rows, lost, tunnels.down, tunnels.unknown)
+    return Observed(matrix, tunnels.rows, answers.lost, tunnels.down, tunnels.unknown)
 
 
 def _anchor_endpoints(
@@ -124,15 +127,17 @@ def _anchor_endpoints(
     return each(writers, endpoint, cancel=cancel).all()
 
 
-def _without_perl(
-    chosen: Mapping[Directed, tuple[str, ...]], lacking: str
+def _without_python(
+    chosen: Mapping[Directed, tuple[str, ...]], hosts: frozenset[str]
 ) -> dict[Directed, tuple[str, ...]]:
-    """Those of the chosen checks that don't need Perl. Raises `Refused` if none is left."""
+    """The checks that are left for the pairs of these hosts. Raises `Refused` if there is none."""
     possible = (*busybox.BUSYBOX_CHECKS, "vxlan")
-    wanted = {ends: tuple(c for c in checks if c in possible) for ends, checks in chosen.items()}
+    wanted = {
+        ends: tuple(c for c in checks if c in possible) for ends, checks in chosen.items() if hosts & {*ends}
+    }
     if not any(wanted.values()):
         raise Refused(
-            f"the chosen checks need Perl, which is missing on {lacking}",
+            f"the chosen checks need Python 3.8 or later, which is missing on {', '.join(sorted(hosts))}",
             hint=f"install it there, or choose from {', '.join(possible)}",
         )
     return wanted
@@ -148,7 +153,7 @@ def _isolation_results(hosts: Iterable[str], avoid: Iterable[str], answers: Answ
         reached = answers.reached.get(host, ())
         for target in avoid:
             # A host that was lost later may have reached something before.
-            if host not in answers.lost or target in reached:
+            if host not in {*answers.lost, *answers.no_python} or target in reached:
                 yield Isolation(host, target, target if target in reached else "")
 
 

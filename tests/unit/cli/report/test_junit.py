@@ -123,7 +123,9 @@ def test_what_can_not_be_checked_without_perl_is_skipped_and_says_why():
     root = read(without_perl())
     skipped = {suite.get("name"): suite.get("skipped") for suite in root if suite.get("skipped") != "0"}
     assert skipped == {"overlay udp": "6", "overlay connect": "6"}
-    assert {each.get("message") for each in root.iter("skipped")} == {"could not be made: a host has no perl"}
+    assert {each.get("message") for each in root.iter("skipped")} == {
+        "could not be made: a host has no Python"
+    }
 
 
 def test_isolation_has_a_suite():

@@ -118,7 +118,8 @@ def test_round_trips_and_loss_name_the_worst():
 
 def test_what_can_not_be_checked_without_perl_is_named():
     assert (
-        "\nnot checked: udp, connect, isolation, and the underlay of these hosts: there is no Perl on host2\n"
+        "\nnot checked: udp, connect, isolation, and the underlay of these hosts: "
+        "there is no Python on host2\n"
     ) in printed(without_perl(), 200)
     said = printed(replace(without_perl(), encryption="ESP"))
     assert "\nnot checked: udp, connect, isolation, clear, and the underlay of these hosts: " in said

@@ -81,7 +81,7 @@ def test_who_listens(number, said):
         ({"arrives": False}, "the packet does NOT arrive", "firewall rule"),
         ({"arrives": False, "answer": "closed"}, "refused before it arrives", "firewall rule"),
         ({"arrives": True}, "NO answer comes back", "firewall rule"),
-        ({"problem": "no Perl"}, "not sent: no Perl", "could not be checked"),
+        ({"problem": "no Python"}, "not sent: no Python", "could not be checked"),
         ({}, "could not be watched", "could not be checked"),
     ],
 )

@@ -455,21 +455,8 @@ def sights(trace, *, requests, replies, length=84):
     found = []
     for reply, count, hops in ((False, requests, wire), (True, replies, wire[::-1])):
         for n, hop in enumerate(hops[:count]):
-            under = hop.kind is Kind.UNDERLAY
-            found.append(
-                Sight(
-                    place_of(hop.space),
-                    hop.index,
-                    True,
-                    reply,
-                    100 + n / 1000,
-                    length,
-                    64,
-                    "10.211.0.1",
-                    "10.211.0.2",
-                    *(("10.0.0.1", "10.0.0.2", 256) if under else ()),
-                )
-            )
+            outer = "10.0.0.1 -> 10.0.0.2, VNI 256" if hop.kind is Kind.UNDERLAY else ""
+            found.append(Sight(place_of(hop.space), hop.index, reply, 100 + n / 1000, length, 64, outer))
     return found
 
 

@@ -9,18 +9,16 @@ from hypothesis import strategies as st
 from overweave.overlay.proof.agent_report import AgentReport
 from overweave.overlay.proof.matrix import Verdict
 
-TOKEN = "0123456789abcdef"
-
 
 def report(*lines):
-    made = AgentReport(TOKEN)
+    made = AgentReport()
     for line in lines:
-        made.line(f"{TOKEN} proof {line}".encode())
+        made.read(line.split())
     return made
 
 
 def verdict(line, check, peer=1):
-    return report(line).verdict(check, peer, address="10.0.0.2", mtu=1450, payload=1 << 20)
+    return report(line).verdict(check, peer, address="10.0.0.2", mtu=1450)
 
 
 def test_what_a_host_says_from_ready_to_bye():
@@ -38,9 +36,17 @@ def test_what_a_host_says_from_ready_to_bye():
         "bye",
     )
     assert said.ports == (40001, 40002)
-    assert said.said == {"ready", "light-done", "heavy-done", "bye"}
-    assert (said.came, said.reached, said.failed, said.no_perl) == ({2: 3}, {3}, "", False)
-    assert {check for check, peer in said.answers} == {"connect", "dns", "icmp", "mtu", "tcp"}
+    assert said.stages == {"ready", "light-done", "heavy-done", "bye"}
+    assert (said.results["came", 2], said.results["reached", 3], said.failed) == ("3", "", "")
+    assert {kind for kind, peer in said.results} == {
+        "connect",
+        "dns",
+        "icmp",
+        "mtu",
+        "tcp",
+        "came",
+        "reached",
+    }
 
 
 @pytest.mark.parametrize(
@@ -85,7 +91,6 @@ def test_a_line_is_a_verdict_of_its_check_and_of_its_peer_alone(line, expected):
 
 
 def test_why_a_host_can_not_take_part():
-    assert report("missing perl").no_perl
     assert report("failed EADDRNOTAVAIL").failed == "EADDRNOTAVAIL"
     assert report("failed").failed == "it gave no reason"
     why = report("failed \x1b[31mboom\x07 " + "x" * 9000).failed
@@ -122,33 +127,11 @@ def test_why_a_host_can_not_take_part():
         "came 1 1000",
         "came 1 ³",
         "reached x",
-        "light-done-not",
-        "LIGHT-DONE",
         "vxlan 1 ok",
-        "",
     ],
 )
 def test_a_line_that_makes_no_sense_is_as_good_as_none(line):
-    assert report(line) == AgentReport(TOKEN)
-
-
-@pytest.mark.parametrize(
-    "line",
-    [
-        b"proof ready 40001 40002",
-        b"Welcome to host1!",
-        b"fedcba9876543210 proof ready 40001 40002",
-        TOKEN.encode() + b" host ready 40001 40002",
-        TOKEN.encode() + b" proof",
-        TOKEN.encode(),
-        b"\xff\xfe\x00",
-        b"",
-    ],
-)
-def test_lines_of_others_are_not_taken_for_it(line):
-    made = AgentReport(TOKEN)
-    made.line(line)
-    assert made == AgentReport(TOKEN)
+    assert report(line) == AgentReport()
 
 
 WORDS = st.sampled_from(
@@ -160,16 +143,12 @@ WORDS = st.sampled_from(
 )
 
 
-@given(
-    st.lists(st.one_of(st.binary(), st.lists(WORDS).map(lambda w: " ".join([TOKEN, "proof", *w]).encode())))
-)
-def test_any_bytes_are_a_report_and_all_that_it_shows_is_safe(lines):
-    made = AgentReport(TOKEN)
-    for line in lines:
-        made.line(line)
-    verdicts = [
-        made.verdict(check, peer, address="10.0.0.2", mtu=1450, payload=9) for check, peer in made.answers
-    ]
+@given(st.lists(st.lists(WORDS | st.text(min_size=1), min_size=1)))
+def test_any_words_are_a_report_and_all_that_it_shows_is_safe(lines):
+    made = AgentReport()
+    for words in lines:
+        made.read(words)
+    verdicts = [made.verdict(check, peer, address="10.0.0.2", mtu=1450) for check, peer in made.results]
     shown = [made.failed, *(v.detail for v in verdicts)]
     assert all(text.isprintable() and text.isascii() and len(text) <= 100 for text in shown[1:])
     assert shown[0].isprintable()

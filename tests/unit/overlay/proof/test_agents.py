@@ -8,11 +8,11 @@ from tests.contract.fakes import FakeClock
 from overweave.core.errors import ConnectionProblem, Interrupted
 from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel
-from overweave.overlay.proof.agent_report import LIMIT
 from overweave.overlay.proof.agents import (
     BYE_SECONDS,
     HEAVY_SECONDS,
     LIGHT_SECONDS,
+    LIMIT,
     READY_SECONDS,
     ProbeEndpoint,
     lifetime,
@@ -40,7 +40,7 @@ class Program:
     an exception that is raised, or ``NOTHING``."""
 
     def __init__(self, words, clock, fate):
-        self.role, self.token, self.number, self.address, *self.rest = words
+        self.seconds_to_live, _, self.token, self.number, self.address, *self.rest = words
         self.clock, self.fate, self.open = clock, fate, True
         self.told, self.peers, self.out = [], {}, []
         self._say("ready", ["ready 40001 40002"])
@@ -50,7 +50,7 @@ class Program:
         if said is NOTHING:
             return
         if isinstance(said, list):
-            said = "".join(f"{self.token} {self.role} {line}\n" for line in said).encode()
+            said = "".join(f"{self.token} {line}\n" for line in said).encode()
         self.out.append(said)
 
     def sendall(self, data):
@@ -120,8 +120,8 @@ def fleet(**fates):
     }
 
 
-def run(there, checks=CHECKS, cancel=None, avoid=None, patience=3.0):
-    stands = {
+def run(there, checks=CHECKS, cancel=None, avoid=None, timeout=3.0):
+    endpoints = {
         name: ProbeEndpoint(name, f"probe-{name}", c.host.access.address, 100 + n)
         for n, (name, c) in enumerate(there.items())
     }
@@ -129,10 +129,10 @@ def run(there, checks=CHECKS, cancel=None, avoid=None, patience=3.0):
     try:
         return run_checks(
             there,
-            stands,
+            endpoints,
             wanted,
             mtu=1450,
-            patience=patience,
+            timeout=timeout,
             avoid=avoid or {},
             clock=SharedClock(list(there.values())),
             cancel=cancel or Cancel(),
@@ -155,7 +155,7 @@ def good(address):
 def test_everybody_is_introduced_then_light_then_heavy_then_the_end():
     there = fleet()
     answers = run(there, avoid={"x on green": "10.9.9.9", "the host a": "10.0.0.1"})
-    assert (answers.lost, answers.no_perl) == ({}, frozenset())
+    assert (answers.lost, answers.no_python) == ({}, frozenset())
     assert answers.verdicts == {
         (a, b): good(there[b].host.access.address) for a in "abc" for b in "abc" if a != b
     }
@@ -169,8 +169,8 @@ def test_everybody_is_introduced_then_light_then_heavy_then_the_end():
         "end",
     ]
     program = there["b"].program
-    assert (program.role, program.number, program.address) == ("proof", "1", "10.211.0.2")
-    assert program.rest == ["1450", "1048576", "3", str(lifetime(3.0, 3)), "3"]
+    assert (program.number, program.address) == ("1", "10.211.0.2")
+    assert (program.rest, program.seconds_to_live) == (["1450", "3.0"], str(lifetime(3.0, 3)))
     assert len({c.program.token for c in there.values()}) == 1
     assert [c.namespace for c in there.values()] == [f"/proc/{n}/ns/net" for n in (100, 101, 102)]
 
@@ -190,32 +190,32 @@ def test_without_streams_there_is_no_heavy_stage_and_only_what_was_asked_for_is_
 
 
 def test_a_program_lives_longer_than_all_its_stages_may_take():
-    for patience in (0.1, 3.0, 60.0):
-        longest = READY_SECONDS + LIGHT_SECONDS + HEAVY_SECONDS + BYE_SECONDS + 2 * patience
-        assert lifetime(patience, 3) > longest
+    for timeout in (0.1, 3.0, 60.0):
+        longest = READY_SECONDS + LIGHT_SECONDS + HEAVY_SECONDS + BYE_SECONDS + 2 * timeout
+        assert lifetime(timeout, 3) > longest
 
 
 EARLY, LATE = "its checks ended early", "its checks did not end in time"
 
 
 @pytest.mark.parametrize(
-    ("fate", "why", "no_perl"),
+    ("fate", "why", "no_python"),
     [
         ({"ready": NOTHING}, LATE, False),
         ({"ready": b""}, EARLY, False),
         ({"ready": b"x" * (LIMIT + 1)}, EARLY, False),
-        ({"ready": ["missing perl"]}, "there is no Perl", True),
+        ({"ready": ["missing python"]}, "", True),
         ({"ready": ["failed EADDRNOTAVAIL"]}, "the checks can't be made: EADDRNOTAVAIL", False),
         ({"ready": OSError("Socket is closed")}, "the measurement broke off: Socket is closed", False),
         ({"start": ConnectionProblem("the ssh connection is gone")}, "the ssh connection is gone", False),
     ],
-    ids=["silent", "ended", "endless", "no perl", "failed", "broken off", "not started"],
+    ids=["silent", "ended", "endless", "no python", "failed", "broken off", "not started"],
 )
-def test_a_host_that_never_gets_ready_does_not_keep_the_others_from_it(fate, why, no_perl):
+def test_a_host_that_never_gets_ready_does_not_keep_the_others_from_it(fate, why, no_python):
     there = fleet(b=fate)
     answers = run(there)
-    assert answers.lost == {"b": why}
-    assert answers.no_perl == (frozenset("b") if no_perl else frozenset())
+    assert answers.lost == ({} if no_python else {"b": why})
+    assert answers.no_python == (frozenset("b") if no_python else frozenset())
     found = answers.verdicts
     assert {pair: its for pair, its in found.items() if its} == {
         ("a", "c"): good("10.211.0.3"),
@@ -255,7 +255,7 @@ def test_datagrams_that_nobody_saw_are_told_by_who_should_have():
 
 def test_lines_for_peers_that_do_not_exist_and_of_other_runs_change_nothing():
     fate = {"light": ["dns 7 10.0.0.1", "reached 7", "reached 0", "light-done"]}
-    answers = run(fleet(a=fate, b={"ready": b"0123456789abcdef proof ready 1 1\n"}), avoid={"x": "10.9.9.9"})
+    answers = run(fleet(a=fate, b={"ready": b"0123456789abcdef ready 1 1\n"}), avoid={"x": "10.9.9.9"})
     assert answers.reached == {"a": ("x",), "b": (), "c": ()}
     assert "dns" not in answers.verdicts["a", "c"]
     assert answers.lost == {"b": LATE}

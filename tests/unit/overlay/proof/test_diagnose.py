@@ -33,8 +33,8 @@ PATTERNS = [
     (
         "silent-host",
         {"red": DEAD},
-        {"lost": {"b": "there is no Perl"}},
-        "some checks could not be made there: there is no Perl: "
+        {"lost": {"b": "its checks ended early"}},
+        "some checks could not be made there: its checks ended early: "
         "see `journalctl -u docker` there, then prove again",
     ),
     (

@@ -44,16 +44,16 @@ class Program:
     """A stream to a program in a container on ``host``, which is lost ``at`` a stage if that is said."""
 
     def __init__(self, host, words):
-        self.host, (self.role, self.token, self.number, address, mtu, *_) = host, words
+        self.host, (self.token, self.number, address, mtu, *_) = host, words
         assert int(mtu) == MTU
         assert host.stands_at(address)
         self.peers, self.avoid, self.open = {}, {}, True
         self.out = [b""] if host.lost == "start" else []
-        self._say(["missing perl"] if not host.perl else ["ready 40001 40002"])
+        self._say(["missing python"] if not host.python else ["ready 40001 40002"])
         host.fleet.numbers[self.number] = host
 
     def _say(self, lines):
-        self.out.append("".join(f"{self.token} {self.role} {line}\n" for line in lines).encode())
+        self.out.append("".join(f"{self.token} {line}\n" for line in lines).encode())
 
     def sendall(self, data):
         for line in data.decode().splitlines():
@@ -105,9 +105,9 @@ class Watch(Program):
     """A stream to the program that watches the card of ``host``."""
 
     def __init__(self, host, words):
-        self.host, (self.role, self.token, _, self.port, self.vnis, *_, self.others) = host, words
+        self.host, (self.token, self.port, self.vnis, *_, self.others) = host, words
         self.open, self.out = True, []
-        self._say(["ready"] if host.perl else ["missing perl"])
+        self._say(["ready"] if host.python else ["missing python"])
 
     def end(self):
         clear, encrypted = self.host.sends
@@ -132,7 +132,7 @@ class ProofHost(FakeHost):
         engine = CancelledEngine(name, subnet=f"10.211.{number}")
         super().__init__(Host(name, Access(VTEPS[name])), folder, engine)
         self.name, self.fleet = name, fleet
-        self.red, self.reaches, self.perl, self.row, self.sent, self.lost = set(), set(), True, None, 50, ""
+        self.red, self.reaches, self.python, self.row, self.sent, self.lost = set(), set(), True, None, 50, ""
         self.fate, self.looks, self.programs, self.namespace = (lambda: None), 0, [], True
         self.sends = (0, 40)
         archive = Archive(saved_image(folder / "x.tar", IMAGE))
@@ -150,8 +150,8 @@ class ProofHost(FakeHost):
         return any(f"nc -ll -p {port} -e cat &" in " ".join(spec.get("Cmd", ())) for spec in [own, *beside])
 
     def start(self, command):
-        kind = Watch if command.words[6] == "watch" else Program
-        self.programs.append(kind(self, command.words[6:]))
+        kind = Program if command.words[4] else Watch
+        self.programs.append(kind(self, command.words[8:]))
         return self.programs[-1]
 
     def ask(self, *queries):
@@ -390,29 +390,33 @@ def test_what_a_host_reached_before_it_was_lost_is_not_forgotten(fleet):
     assert [i for i in tried if i.source == "b"] == [Isolation("b", "y on green", "y on green")]
 
 
-def test_without_perl_on_a_host_all_are_checked_with_the_tools_of_probes(fleet):
+def test_busybox_checks_the_pairs_of_a_host_without_python_and_no_others(fleet):
     fleet.stand(*NAMES)
-    fleet.hosts["b"].perl = False
-    fleet.hosts["a"].red = {("c:1", "tcp")}
-    seen = fleet.prove()
+    fleet.hosts["b"].python = False
+    fleet.hosts["a"].red = {("c:1", "udp"), ("b", "tcp")}
+    seen = fleet.prove(Choice(), encryption=ESP)
     matrix = seen.matrix
-    assert red(matrix) == {("a", "c:1"): ("tcp",)}
+    assert red(matrix) == {("a", "c:1"): ("udp",), ("a", "b"): ("tcp",)}
     assert matrix.checks == CHECKS
-    assert {pair.wanted for pair in matrix.pairs} == {("dns", "icmp", "tcp", "mtu", "vxlan")}
+    for pair in matrix.pairs:
+        with_b = "b" in (pair.source, pair.target)
+        assert pair.wanted == (("dns", "icmp", "tcp", "mtu", "vxlan") if with_b else CHECKS)
+    assert matrix.impossible == ("udp", "connect", "isolation", "clear")
+    assert {tried.source for tried in matrix.isolation} == matrix.traffic.keys() == {"a", "c:1"}
     assert (matrix.left_out, matrix.without_perl) == ({}, ("b",))
     assert matrix.between == "containers that stand on the network"
     assert seen.lost == {}
-    assert fleet.said == ["proof: 6 directed pairs", "no Perl on b: checking with the containers' own tools"]
+    assert fleet.said == ["proof: 6 directed pairs", "no Python on b: checking these pairs with busybox"]
     assert seen.rows["a", "b"] == VTEPS["b"]
 
 
-def test_without_perl_and_without_a_check_that_is_left_nothing_is_green(fleet):
+def test_without_python_and_without_a_check_that_is_left_nothing_is_green(fleet):
     fleet.stand(*NAMES)
-    fleet.hosts["b"].perl = fleet.hosts["a"].perl = False
+    fleet.hosts["b"].python = fleet.hosts["a"].python = False
     with pytest.raises(Refused) as caught:
         fleet.prove(choose("^(udp|connect)$"))
     assert str(caught.value) == (
-        "the chosen checks need Perl, which is missing on a, b\n"
+        "the chosen checks need Python 3.8 or later, which is missing on a, b\n"
         "  -> install it there, or choose from dns, icmp, tcp, mtu, vxlan"
     )
 

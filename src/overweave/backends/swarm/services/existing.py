@@ -12,7 +12,7 @@ from overweave.core.printable import one_line
 from overweave.core.protocols import unless_gone
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.knock_verdicts import NOT_LISTENING, NotChecked, is_red, some
-from overweave.overlay.knocks import knock
+from overweave.overlay.knocks import send_probes
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.service_tasks import Placed, find_tasks
 from overweave.overlay.session import Session
@@ -88,7 +88,7 @@ def _prove_one(session: Session, site: Site, id_: str, name: str, places: Client
             return Proven(Placed(Service(name)), (), (NotChecked(detail="it was removed meanwhile"),))
         placed = find_tasks(session, service, site.nodes)
         planned = ways.plan(placed, site, places)
-        done = knock(session, ways.wanted(planned, turns * len(service.running)), placed.spots)
+        done = send_probes(session, ways.wanted(planned, turns * len(service.running)), placed.spots)
         tried = tuple(ways.judge(way, placed, done) for way in planned)
         if not any(way.red for way in tried):
             break
@@ -112,7 +112,9 @@ def _problems(site: Site, service: Service, watched: Collection[str], *, has_way
             detail=f"tasks run on {outside}, outside these hosts: add them to the inventory or -H"
         )
     if others := some(t.name for t in unseen if t.node in site.nodes or t.node not in nodes):
-        yield NotChecked(detail=f"{others} could not be watched: it has ended, or its host lacks Perl; {see}")
+        yield NotChecked(
+            detail=f"{others} could not be watched: it has ended, or its host lacks Python; {see}"
+        )
 
 
 def _port_of(service: Service, page: Page) -> Port | None:

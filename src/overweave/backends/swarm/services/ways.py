@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from overweave.overlay.knock_verdicts import NotChecked, judge_knocks, judge_name, worst
-from overweave.overlay.knocks import Heard, Round, Spot, Wanted
+from overweave.overlay.knock_verdicts import NotChecked, judge_name, judge_probes, worst
+from overweave.overlay.knocks import Request, Response, Responses, Spot
 from overweave.overlay.proof.matrix import Verdict, neighbours
 from overweave.overlay.service_tasks import Placed
 from overweave.remote.facts.swarm.services import Port, Task
@@ -114,13 +114,13 @@ def published_by(task: Task, port: Port) -> Port | None:
     return next((its for its in same if port.published in (0, its.published)), None)
 
 
-def wanted(ways: Sequence[Planned], times: int) -> dict[Spot, Wanted]:
+def wanted(ways: Sequence[Planned], times: int) -> dict[Spot, Request]:
     """``times``: how many SYN probes go to a balancer that must reach all tasks."""
     by_spot: dict[Spot, list[Attempt]] = {}
     for attempt in (its for way in ways for its in way.attempts.values() if isinstance(its, Attempt)):
         by_spot.setdefault(attempt.spot, []).append(attempt)
     return {
-        spot: Wanted(
+        spot: Request(
             tuple(its.name for its in attempts if its.name),
             {door.to: times if door.every else 1 for its in attempts for door in its.doors},
         )
@@ -128,39 +128,39 @@ def wanted(ways: Sequence[Planned], times: int) -> dict[Spot, Wanted]:
     }
 
 
-def judge(way: Planned, placed: Placed, done: Round) -> Way:
+def judge(way: Planned, placed: Placed, done: Responses) -> Way:
     listens = way.kind in (HOST_PORT, MESH_PORT) or bool(placed.listening)
 
-    def at(door: Door, heard: Heard) -> Verdict:
-        knocks = heard.knocks[door.to]
-        return judge_knocks(knocks, placed, done.watched, only=door.only, every=door.every, listens=listens)
+    def at(door: Door, response: Response) -> Verdict:
+        probes = response.probes[door.to]
+        return judge_probes(probes, placed, done.watched, only=door.only, every=door.every, listens=listens)
 
     def verdict(attempt: Attempt | str) -> Verdict:
         if isinstance(attempt, str):
             return NotChecked(detail=attempt)
-        heard = done.heard[attempt.spot]
-        if heard.problem:
-            return NotChecked(detail=heard.problem)
+        response = done.by_spot[attempt.spot]
+        if response.problem:
+            return NotChecked(detail=response.problem)
         if attempt.name:
-            return judge_name(heard.names.get(attempt.name, ()), attempt.expected)
-        return worst({door.label: at(door, heard) for door in attempt.doors})
+            return judge_name(response.names.get(attempt.name, ()), attempt.expected)
+        return worst({door.label: at(door, response) for door in attempt.doors})
 
     # Some engines rewrite a host's calls to itself, which says nothing about real clients.
     arrived = {
         host: [
             k
             for door in its.doors
-            for k in done.heard[its.spot].knocks[door.to]
+            for k in done.by_spot[its.spot].probes[door.to]
             if k.task and k.answer and k.source != door.to[0]
         ]
         for host, its in way.attempts.items()
         if isinstance(its, Attempt)
     }
-    kept = [knock.seen_as == knock.source for knocks in arrived.values() for knock in knocks]
+    kept = [probe.seen_as == probe.source for probes in arrived.values() for probe in probes]
     return Way(
         way.kind,
         way.at,
         {host: verdict(attempt) for host, attempt in way.attempts.items()},
-        {host: tuple(sorted({k.seen_as for k in knocks})) for host, knocks in arrived.items() if knocks},
+        {host: tuple(sorted({k.seen_as for k in probes})) for host, probes in arrived.items() if probes},
         all(kept) if kept else None,
     )

@@ -1,42 +1,48 @@
-"""What names, knocks and large answers prove."""
+"""What names, probes and large answers prove."""
 
 from __future__ import annotations
 
 import pytest
 
 from overweave.backends.swarm.services.large import judge_answer
-from overweave.overlay.knock_verdicts import NotChecked, judge_knocks, judge_name, worst
-from overweave.overlay.knocks import CLOSED, OPEN, Knock
+from overweave.overlay.knock_verdicts import NotChecked, is_red, judge_name, judge_probes, worst
+from overweave.overlay.knocks import CLOSED, OPEN, SynProbe
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.service_tasks import Placed
 from overweave.remote.facts.swarm.services import Service, Task
 
 WEB = Placed(Service("web", tasks=(Task("a", "n1"), Task("b", "n2"))))
-A, B = Knock(OPEN, task="a"), Knock(OPEN, task="b")
+A, B = SynProbe(OPEN, task="a"), SynProbe(OPEN, task="b")
 
 
 @pytest.mark.parametrize(
-    ("knocks", "detail"),
+    ("probes", "detail"),
     [
-        ([Knock(), Knock()], "no answer"),
+        ([SynProbe(), SynProbe()], "no answer"),
         ([A, A], "no call reaches b"),
-        ([A, B, Knock()], "some calls get no answer"),
-        ([A, Knock()], "some calls get no answer, and none reaches b"),
-        ([A, Knock(task="b")], "calls arrive at b, and no answer comes back"),
-        ([A, B, Knock(OPEN)], "something else than the task answers"),
-        ([Knock(CLOSED)], "calls are refused before they reach a task"),
-        ([A, Knock(CLOSED, task="b")], "nothing listens at the port in b"),
+        ([A, B, SynProbe()], "some calls get no answer"),
+        ([A, SynProbe()], "some calls get no answer, and none reaches b"),
+        ([A, SynProbe(task="b")], "calls arrive at b, and no answer comes back"),
+        ([A, B, SynProbe(OPEN)], "something else than the task answers"),
+        ([SynProbe(CLOSED)], "calls are refused before they reach a task"),
+        ([A, SynProbe(CLOSED, task="b")], "nothing listens at the port in b"),
     ],
 )
-def test_a_balancer_must_lead_every_call_to_a_task_and_some_to_each(knocks, detail):
-    assert judge_knocks(knocks, WEB, {"a", "b"}) == Verdict(False, detail)
+def test_a_balancer_must_lead_every_call_to_a_task_and_some_to_each(probes, detail):
+    assert judge_probes(probes, WEB, {"a", "b"}) == Verdict(False, detail)
 
 
 def test_an_answer_counts_only_if_the_right_task_saw_the_call():
-    assert judge_knocks([A, B], WEB, {"a", "b"}).ok
-    assert judge_knocks([Knock(CLOSED, task="a")], WEB, {"a"}, only="a", listens=False).ok
-    assert not judge_knocks([B], WEB, {"a", "b"}, only="a", every=False).ok
-    assert isinstance(judge_knocks([A, Knock(OPEN)], WEB, {"a"}), NotChecked)
+    assert judge_probes([A, B], WEB, {"a", "b"}).ok
+    assert judge_probes([SynProbe(CLOSED, task="a")], WEB, {"a"}, only="a", listens=False).ok
+    assert not judge_probes([B], WEB, {"a", "b"}, only="a", every=False).ok
+    assert isinstance(judge_probes([A, SynProbe(OPEN)], WEB, {"a"}), NotChecked)
+
+
+def test_an_answer_over_ipv6_that_no_task_saw_is_the_engines_and_proves_nothing():
+    assert isinstance(judge_probes([SynProbe(OPEN, "fd00::1")], WEB, {"a", "b"}), NotChecked)
+    for probe in (SynProbe(), SynProbe(CLOSED, "fd00::1"), SynProbe(OPEN, "fd00::1", task="b")):
+        assert is_red(judge_probes([probe], WEB, {"a", "b"}, only="a"))
 
 
 def test_a_name_has_all_addresses_and_no_others():

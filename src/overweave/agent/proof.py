@@ -1,0 +1,219 @@
+"""One end of a proof, in the network namespace of a container: it answers its peers, and checks them.
+
+Input: ``peer NUMBER ADDRESS NAME TCP-PORT UDP-PORT CHECK...`` and ``avoid NUMBER ADDRESS``, then the stages.
+Output: ``ready TCP-PORT UDP-PORT`` or ``failed WHY``, and for each stage:
+
+    light   dns NUMBER ANSWER, icmp NUMBER SERIES, mtu NUMBER 0|1, connect NUMBER MILLISECONDS|ERRNO,
+            reached NUMBER, light-done
+    heavy   tcp NUMBER ok|WHY, heavy-done
+    end     came NUMBER DATAGRAMS, bye
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import socket
+import time
+from functools import partial
+
+from .dns import Lookups
+from .loop import BURST, Loop
+from .ping import Pinger, Series
+from .protocol import report
+from .sockets import enlarge_buffer, error_name, received
+from .transfer import Receiver, Sender, stream_of
+
+PINGS, MORE_PINGS = 5, 20
+"""More follow a loss or a slow reply: one lost packet is no rate, and a busy host makes a path look slow."""
+SLOW_SECONDS, SERIES_SECONDS = 0.005, 1.1
+FULL_SIZE_DELAYS = (0.005, 0.1, 0.3, 0.7)
+DATAGRAM_DELAYS = (0, 0.07, 0.14)
+"""The receiver counts datagrams, so they are the only check of one direction alone."""
+AVOID_DELAYS, AVOID_SECONDS = (0, 0.1), 0.4
+UNREAD_SECONDS = 6
+"""Added to the timeout while replies wait to be read, as they do on a very busy host."""
+TICK = 0.02
+STREAMS_AT_ONCE = 3
+"""With more, the streams of a host lose packets to each other."""
+
+
+def warm_up_delays(timeout: float) -> list[float]:
+    delays = [0.0]
+    while delays[-1] < timeout:
+        delays.append(delays[-1] + (0.03 if delays[-1] < 0.1 else 0.1 if delays[-1] < 0.6 else 0.3))
+    return delays[:-1]
+
+
+class Peer:
+    """The pings to a peer begin with a warm-up. The first packets may wait until the engines have looked up
+    each other's FDB entries, for a second after a restart. That is neither loss nor a round trip."""
+
+    def __init__(self, mtu: int, address: str, name: str, tcp: str, udp: str, *checks: str) -> None:
+        self.address, self.name, self.checks = address, name, checks
+        self.tcp, self.udp = int(tcp), int(udp)
+        self.warm_up, self.small, self.full = Series(address), Series(address), Series(address, mtu)
+        self.warm_since = 0.0
+
+    @property
+    def lossy(self) -> bool:
+        return len(self.small.trips) < self.small.sent
+
+    @property
+    def doubtful(self) -> bool:
+        return self.lossy or min(self.small.trips, default=0) > SLOW_SECONDS
+
+    def is_measured(self, now: float) -> bool:
+        if not self.warm_since:
+            return False
+        enough = self.small.sent >= (PINGS + MORE_PINGS if self.doubtful else PINGS) and not self.lossy
+        has_mtu = bool(self.full.trips) or "mtu" not in self.checks
+        return (enough and has_mtu) or now - self.warm_since > SERIES_SECONDS
+
+
+class Endpoint:
+    def __init__(self, loop: Loop, token: str, number: int, address: str, mtu: int, timeout: float) -> None:
+        """Raises `OSError` if it can't listen."""
+        self._loop, self._token, self._number, self._mtu, self._timeout = loop, token, number, mtu, timeout
+        self._peers: dict[int, Peer] = {}
+        self._avoided: dict[int, Series] = {}
+        self._senders: dict[int, Sender] = {}
+        self._datagrams: set[tuple[int, bytes]] = set()
+        self._stream = stream_of(token)
+        receiver = Receiver(loop, address, token, self._stream)
+        self._udp = socket.socket(type=socket.SOCK_DGRAM)
+        self._udp.setblocking(False)
+        enlarge_buffer(self._udp)
+        self._udp.bind((address, 0))
+        loop.on_readable(self._udp, self._receive_datagrams)
+        self._pinger = Pinger(loop, token)
+        self.ports = receiver.port, self._udp.getsockname()[1]
+
+    def obey(self, command: str, *words: str) -> None:
+        if command == "peer":
+            self._peers[int(words[0])] = Peer(self._mtu, *words[1:])
+        elif command == "avoid":
+            self._avoided[int(words[0])] = Series(words[1])
+        else:
+            {"light": self._light, "heavy": self._heavy, "end": self._end}[command]()
+
+    def _with_check(self, *checks: str) -> dict[int, Peer]:
+        return {number: peer for number, peer in self._peers.items() if {*checks} & {*peer.checks}}
+
+    def _light(self) -> None:
+        self._began = time.monotonic()
+        names = {number: peer.name for number, peer in self._with_check("dns").items()}
+        self._lookups = Lookups(self._loop, names, self._timeout)
+        self._pinged = self._with_check("icmp", "mtu")
+        for peer in self._pinged.values():
+            self._warm_up(peer)
+        for series in self._avoided.values():
+            self._pinger.send(series, AVOID_DELAYS, replies=1)
+        for index, delay in enumerate(DATAGRAM_DELAYS):
+            self._loop.after(delay, partial(self._send_datagram, index, *self._with_check("udp").values()))
+        for number, peer in self._with_check("connect", "tcp").items():
+            self._senders[number] = Sender(self._loop, peer.address, peer.tcp, self._timeout)
+        # The last datagram needs no longer than a tick, or else the pings are slow and take longer anyway.
+        least = AVOID_SECONDS if self._avoided else DATAGRAM_DELAYS[-1] + TICK
+        self._loop.after(min(least, self._timeout), self._finish_light)
+
+    def _warm_up(self, peer: Peer) -> None:
+        def measure_more() -> None:
+            if peer.doubtful:
+                self._pinger.send(peer.small, (0.02 * index for index in range(MORE_PINGS)))
+
+        def measure() -> None:
+            peer.warm_since = time.monotonic()
+            self._pinger.send(peer.small, (0.01 * index for index in range(PINGS)))
+            self._loop.after(0.3, measure_more)
+            if "mtu" in peer.checks:
+                self._pinger.send(peer.full, FULL_SIZE_DELAYS, replies=1)
+            if "udp" in peer.checks and peer.warm_since - self._began > DATAGRAM_DELAYS[-1]:
+                for index in range(len(DATAGRAM_DELAYS)):
+                    self._send_datagram(index, peer)
+
+        peer.warm_up.on_first_reply = measure
+        self._pinger.send(peer.warm_up, warm_up_delays(self._timeout), replies=1)
+
+    def _send_datagram(self, index: int, *peers: Peer) -> None:
+        for peer in peers:
+            with contextlib.suppress(OSError):
+                self._udp.sendto(f"{self._token} {self._number} {index}".encode(), (peer.address, peer.udp))
+
+    def _receive_datagrams(self) -> None:
+        for data, _ in itertools.islice(received(self._udp, 64), BURST):
+            words = data.split()
+            if len(words) == 3 and words[0] == self._token.encode() and words[1].isdigit():
+                self._datagrams.add((int(words[1]), words[2]))
+
+    def _light_is_over(self) -> bool:
+        now = time.monotonic()
+        late = now - self._began - self._timeout
+        return (
+            (late >= 0 or not self._lookups.pending)
+            and all(sender.outcome for sender in self._senders.values())
+            and all(
+                peer.is_measured(now) or (late >= 0 and not peer.warm_since) for peer in self._pinged.values()
+            )
+            and (late >= UNREAD_SECONDS or not self._pinger.has_unread)
+        )
+
+    def _finish_light(self) -> None:
+        if not self._light_is_over():
+            return self._loop.after(TICK, self._finish_light)
+        answers = {**self._lookups.errors, **self._lookups.addresses}
+        for number in self._with_check("dns"):
+            report(self._token, "dns", number, answers.get(number, "no answer"))
+        for number, peer in self._pinged.items():
+            report(self._token, "icmp", number, peer.small if peer.warm_since else peer.warm_up)
+            if "mtu" in peer.checks:
+                report(self._token, "mtu", number, int(bool(peer.full.trips)))
+        for number, sender in self._senders.items():
+            report(self._token, "connect", number, sender.outcome)
+            if "tcp" not in self._peers[number].checks:
+                sender.close()
+        for number, series in self._avoided.items():
+            if series.trips:
+                report(self._token, "reached", number)
+        return report(self._token, "light-done")
+
+    def _heavy(self) -> None:
+        unfinished = set(self._with_check("tcp"))
+        # Each host begins with the one after it, so that they don't all load the first one at once.
+        queue = iter(sorted(unfinished, key=lambda number: (number < self._number, number)))
+
+        def finish(number: int, outcome: str) -> None:
+            report(self._token, "tcp", number, outcome)
+            unfinished.remove(number)
+            if not unfinished:
+                report(self._token, "heavy-done")
+
+        def send_next() -> None:
+            for number in queue:
+                if self._senders[number].connected:
+                    self._senders[number].send(self._stream, partial(finish, number), send_next)
+                    break
+                finish(number, "no connection")
+
+        if not unfinished:
+            report(self._token, "heavy-done")
+        for _ in range(STREAMS_AT_ONCE):
+            send_next()
+
+    def _end(self) -> None:
+        senders = sorted(number for number, _ in self._datagrams)
+        for number, datagrams in itertools.groupby(senders):
+            report(self._token, "came", number, len(list(datagrams)))
+        report(self._token, "bye")
+
+
+def main(token: str, number: str, address: str, mtu: str, timeout: str) -> None:
+    """``timeout``: the seconds that a check waits."""
+    loop = Loop()
+    try:
+        endpoint = Endpoint(loop, token, int(number), address, int(mtu), float(timeout))
+    except OSError as e:
+        return report(token, "failed", error_name(e))
+    loop.on_line(endpoint.obey)
+    report(token, "ready", *endpoint.ports)
+    return loop.run()

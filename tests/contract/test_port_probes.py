@@ -1,0 +1,145 @@
+"""SYN probes, and the pings and captures of a trace, for real: namespaces of this machine stand for hosts."""
+
+from __future__ import annotations
+
+import shutil
+from types import SimpleNamespace
+
+import pytest
+from tests.contract.spaces import ONE, THREE, TWO
+from tests.contract.test_proof_agent import drop, running
+
+from overweave.core.parallel import Cancel
+from overweave.core.waiting import SystemClock
+from overweave.networks.trace.capture import Place, watch
+from overweave.networks.trace.echo import NOT_SENT, Count, Echo, send_echoes
+from overweave.networks.trace.port import UDP, Port, PortCheck, send_datagrams
+from overweave.overlay.knocks import CLOSED, OPEN, Request, Spot, SynProbe, send_probes
+
+pytestmark = pytest.mark.lab
+
+TOKEN = "0123456789abcdef"
+OWN = "/proc/self/ns/net"
+SERVER = """\
+import socket, struct
+web = socket.create_server(("::", 80), family=socket.AF_INET6, dualstack_ipv6=True)
+resolver = socket.create_server(("127.0.0.11", 53))
+print("up", flush=True)
+while True:
+    client, _ = resolver.accept()
+    query = client.recv(512)[2:]
+    records = (b"\\xc0\\x0c" + struct.pack("!HHIH4B", 1, 1, 600, 4, 10, 0, 0, n) for n in range(100))
+    answer = query[:2] + struct.pack("!5H", 0x8180, 1, 100, 0, 0) + query[12:] + b"".join(records)
+    client.sendall(struct.pack("!H", len(answer)) + answer)
+"""
+
+
+@pytest.fixture
+def session(spaces):
+    cancel = Cancel()
+    return SimpleNamespace(hosts=spaces, cancel=cancel, clock=SystemClock(cancel))
+
+
+def without_python(space, folder):
+    for tool in ("sh", "cat", "nsenter"):
+        (folder / tool).symlink_to(shutil.which(tool))
+    space.path = str(folder)
+
+
+@pytest.mark.parametrize("family", ["IPv4", "IPv6"])
+def test_a_probe_is_answered_and_seen_where_it_arrives(spaces, session, family):
+    source, target = spaces[ONE].address, spaces[TWO].address
+    if family == "IPv6":
+        source, target = "fd00:98::1", "fd00:98::2"
+        for name, address in ((ONE, source), (TWO, target)):
+            spaces[name].do("ip", "address", "add", f"{address}/64", "dev", "eth0", "nodad")
+    firewall = "ip6tables" if family == "IPv6" else "iptables"
+    spaces[TWO].do(firewall, "-A", "INPUT", "-p", "tcp", "--dport", "82", "-j", "DROP")
+    tasks = {Spot(THREE, f"/run/netns/{name}"): name for name in (THREE, "gone", TWO)}
+    request = Request(probes={(target, 80): 250, (target, 81): 1, (target, 82): 1, ("fd00:99::1", 80): 1})
+    with running(spaces[TWO], "python3", "-c", SERVER):
+        done = send_probes(session, {Spot(ONE): request}, tasks)
+        assert spaces[TWO].do("ss", "-Htn", "state", "established") == ""
+    assert done.watched == {TWO, THREE}
+    assert done.by_spot[Spot(ONE)].probes == {
+        (target, 80): [SynProbe(OPEN, source, TWO, source)] * 250,
+        (target, 81): [SynProbe(CLOSED, source, TWO, source)],
+        (target, 82): [SynProbe()],
+        ("fd00:99::1", 80): [SynProbe()],
+    }
+
+
+def test_a_name_has_more_addresses_than_fit_a_datagram_and_only_python_can_ask(spaces, session, tmp_path):
+    without_python(spaces[THREE], tmp_path)
+    with running(spaces[ONE], "python3", "-c", SERVER):
+        done = send_probes(session, {Spot(name): Request(("tasks.web",)) for name in spaces}, {}).by_spot
+    assert done[Spot(ONE)].names == {"tasks.web": {f"10.0.0.{n}" for n in range(100)}}
+    assert done[Spot(TWO)].names == {"tasks.web": set()}
+    assert done[Spot(THREE)].problem == "the host has no Python 3.8 or later: install python3"
+
+
+@pytest.mark.parametrize(("port", "expected"), [(53, (True, CLOSED)), (54, (False, ""))])
+def test_a_datagram_arrives_unless_the_firewall_drops_it(spaces, session, port, expected):
+    drop(spaces[TWO], "-p", "udp", "--dport", "54")
+    check = PortCheck(Port(port, UDP), spaces[TWO].address)
+    check = send_datagrams(session, check, Spot(ONE), Spot(TWO), spaces[ONE].address)
+    assert (check.arrives, check.answer) == expected
+
+
+def ping(session, address, size=1500, sandbox=OWN):
+    host, clock, cancel = session.hosts[ONE], session.clock, session.cancel
+    return send_echoes(host, sandbox, address, size=size, token=TOKEN, clock=clock, cancel=cancel)
+
+
+def test_pings_tell_who_refused_them_and_what_is_too_large(spaces, session):
+    assert ping(session, spaces[TWO].address).whole
+    large = ping(session, spaces[TWO].address, size=1501)
+    assert (large.answered, large.whole, large.full.errno) == (True, False, "EMSGSIZE")
+    spaces[TWO].do("iptables", "-A", "INPUT", "-j", "REJECT", "--reject-with", "icmp-admin-prohibited")
+    refused = ping(session, spaces[TWO].address)
+    assert (refused.small.sent, refused.small.answered) == (5, 0)
+    assert refused.refusals == (f"{spaces[TWO].address} says: prohibited by a firewall",)
+
+
+PING = """\
+#!/bin/sh
+case "$*" in *1472*) exit 1;; esac
+echo "3 packets transmitted, 2 received, 33% packet loss, time 400ms"
+echo "rtt min/avg/max/mdev = 0.060/0.070/0.084/0.010 ms"
+"""
+"""Prints what Debian's prints, which this machine need not have."""
+
+
+def test_a_host_without_python_uses_ping(spaces, session, tmp_path):
+    without_python(spaces[ONE], tmp_path)
+    assert ping(session, spaces[TWO].address).problem == "the host has neither Python nor ping"
+    (tmp_path / "ping").write_text(PING)
+    (tmp_path / "ping").chmod(0o755)
+    assert ping(session, spaces[TWO].address) == Echo(Count(3, 2, 0.06), Count(0, 0), 1500)
+    assert ping(session, spaces[TWO].address, sandbox="/gone").problem == NOT_SENT
+
+
+@pytest.mark.parametrize("vteps", [("10.98.8.1", "10.98.8.2"), ("fd00:98::1", "fd00:98::2")])
+def test_a_capture_sees_the_pings_plain_and_inside_vxlan(spaces, session, vteps):
+    for n, (name, own, other) in enumerate(((ONE, *vteps), (TWO, *vteps[::-1])), start=1):
+        prefix = ("/64", "nodad") if ":" in own else ("/24",)
+        spaces[name].do("ip", "address", "add", own + prefix[0], "dev", "eth0", *prefix[1:])
+        vxlan = f"ip link add vx0 index 77 up type vxlan id 256 local {own} remote {other} dstport 4789"
+        spaces[name].do("sh", "-c", f"{vxlan} && ip address add 10.98.7.{n}/24 dev vx0")
+    place, link = Place(TWO, OWN, 1), int(spaces[TWO].do("cat", "/sys/class/net/eth0/ifindex"))
+    capture = watch(
+        spaces,
+        (place,),
+        lambda: ping(session, "10.98.7.2", size=1400),
+        token=TOKEN,
+        port=4789,
+        clock=session.clock,
+        cancel=session.cancel,
+    )
+    assert capture.failed == {}
+    assert {(s.index, s.reply, s.length, s.ttl, s.outer) for s in capture.sights} == {
+        (index, reply, length, 64, outer)
+        for length in (84, 1400)
+        for reply, ends in ((False, vteps), (True, vteps[::-1]))
+        for index, outer in ((77, ""), (link, f"{' -> '.join(ends)}, VNI 256"))
+    }

@@ -1,0 +1,51 @@
+"""Tests how the results of echo requests are read, also if their lines make no sense."""
+
+from __future__ import annotations
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from overweave.networks.trace.echo import NOT_SENT, Count, Echo, EchoReport
+
+
+def parsed(*lines):
+    report = EchoReport()
+    for line in lines:
+        report.read(line.split())
+    return report.echo(1450)
+
+
+def test_all_answered():
+    found = parsed("echo small 3 3 0.124 -", "echo full 1 1 0.160 -")
+    assert found == Echo(Count(3, 3, 0.124), Count(1, 1, 0.16), 1450)
+    assert found.answered
+    assert found.whole
+
+
+def test_small_ones_alone():
+    found = parsed("echo small 3 3 0.1 -", "echo full 4 0 - EMSGSIZE", "refused 3 4 10.0.0.9 1400")
+    assert found.answered
+    assert not found.whole
+    assert found.full.errno == "EMSGSIZE"
+    assert found.refusals == ("10.0.0.9 says: the packet is too large, 1400 bytes at the most",)
+
+
+def test_none_and_who_refused_them():
+    found = parsed(
+        "echo small 5 0 - -",
+        "echo full 4 0 - -",
+        *["refused 3 1 10.0.0.1 0"] * 2,
+        "refused 3 77 10.0.0.2 0",
+        "refused 3 13 10.0.0.3 0",
+        "refused 3 0 10.0.0.4 0",
+    )
+    assert not found.answered
+    assert found.refusals == (
+        "10.0.0.1 says: host unreachable: nobody answers ARP for the address",
+        "10.0.0.2 says: unreachable",
+    )
+
+
+@given(st.lists(st.text().filter(str.split)))
+def test_without_counts_nothing_was_sent(lines):
+    assert parsed("echo small 3 3 0.1 - and more", *lines).problem == NOT_SENT
