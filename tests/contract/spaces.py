@@ -63,6 +63,12 @@ class Space:
     def run(self, *words):
         return subprocess.Popen(("ip", "netns", "exec", self.name, *words), stdout=subprocess.PIPE, text=True)
 
+    def add_ipv6(self):
+        """Give it an IPv6 address too, and return that."""
+        address = f"fd98:9::{self.address.rpartition('.')[2]}"
+        self.do("ip", "address", "add", f"{address}/64", "dev", "eth0", "nodad")
+        return address
+
     def listening(self):
         return self.do("ss", "-Hlntu").splitlines()
 

@@ -14,11 +14,11 @@ from overweave.core.errors import Refused
 from overweave.core.parallel import Cancel
 from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
-from overweave.overlay.bench.answers import LIMIT, Answers
+from overweave.overlay.bench.answers import Answers
 from overweave.overlay.bench.ends import End
 from overweave.overlay.bench.figures import MEASURES, OVERLAY, UNDERLAY, Device
 from overweave.overlay.bench.measure import Wanted, measure
-from overweave.remote.perl_program import Program
+from overweave.remote.agent import NO_PYTHON, Program
 
 pytestmark = pytest.mark.lab
 
@@ -35,10 +35,11 @@ def benched(spaces):
         inner[space.name] = process = space.run("sh", "-c", "echo there; exec sleep 300")
         assert process.stdout.readline() == "there\n"
 
-    def run(*names, seconds=0.2, streams=3, port=0):
+    def run(*names, seconds=0.2, streams=3, port=0, outer=None):
         cancel = Cancel()
+        outer = outer or {name: space.address for name, space in spaces.items()}
         ends = {
-            name: End(f"{NETWORK}.{n}", f"{INSIDE}.{n}", inner[name].pid, Device("eth0", 1500, 1450))
+            name: End(outer[name], f"{INSIDE}.{n}", inner[name].pid, Device("eth0", 1500, 1450))
             for n, name in enumerate((ONE, TWO, THREE), 1)
             if name in (names or spaces)
         }
@@ -97,6 +98,13 @@ def test_every_figure_of_every_pair_is_there(benched):
                 assert its.seconds == pytest.approx(0.2, abs=0.1)
 
 
+def test_an_underlay_of_ipv6_addresses_is_measured(spaces, benched):
+    outer = {name: spaces[name].add_ipv6() for name in (ONE, TWO)}
+    (result,) = benched(ONE, TWO, outer=outer).pairs
+    underlay = result.planes[UNDERLAY]
+    assert (set(underlay.flows) | set(underlay.trips), underlay.missing) == (set(MEASURES), {})
+
+
 def test_figures_are_what_the_link_is_like(spaces, benched):
     narrow = ("rate", "100mbit", "burst", "64k", "latency", "50ms")
     spaces[ONE].do("tc", "qdisc", "add", "dev", "eth0", "root", "tbf", *narrow)
@@ -110,7 +118,7 @@ def drop(space, *rule):
     space.do("iptables", "-A", "INPUT", *rule)
 
 
-def test_a_closed_underlay_is_told_and_the_overlay_is_measured(spaces, benched):
+def test_a_closed_underlay_is_reported_and_the_overlay_is_measured(spaces, benched):
     drop(spaces[TWO], "-d", spaces[TWO].address, "-p", "tcp", "-j", "DROP")
     drop(spaces[TWO], "-d", spaces[TWO].address, "-p", "udp", "-j", "REJECT")
     (result,) = benched(ONE, TWO).pairs
@@ -132,11 +140,10 @@ def test_a_port_that_is_open_can_be_named(spaces, benched):
 
 
 def test_a_port_that_is_taken_is_refused(spaces, benched):
-    holding = "use Socket; socket S, AF_INET, SOCK_STREAM, 0; setsockopt S, SOL_SOCKET, SO_REUSEADDR, 1;"
-    holding += (
-        f"bind S, pack_sockaddr_in(5201, inet_aton('{NETWORK}.2')); listen S, 1; $| = 1; print 1; sleep 60"
+    holding = (
+        "import socket, signal; s = socket.create_server(('', 5201)); print(1, flush=True); signal.pause()"
     )
-    with spaces[TWO].run("perl", "-e", holding) as holder:
+    with spaces[TWO].run("python3", "-c", holding) as holder:
         assert holder.stdout.read(1) == "1"
         threading.Timer(2, holder.kill).start()
         with pytest.raises(Refused) as caught:
@@ -147,7 +154,7 @@ def test_a_port_that_is_taken_is_refused(spaces, benched):
     )
 
 
-def test_a_way_that_loses_full_packets_is_told(benched):
+def test_a_path_that_loses_full_packets_is_reported(benched):
     must("ip", "-n", f"{PREFIX}0", "link", "set", "port2", "mtu", "600")
     (result,) = benched(ONE, TWO).pairs
     for plane in result.planes.values():
@@ -159,24 +166,18 @@ def test_a_way_that_loses_full_packets_is_told(benched):
         assert datagrams.lost * 20 < datagrams.count
 
 
-def test_a_host_without_perl_does_not_keep_the_others_from_it(spaces, benched, tmp_path):
+def test_a_host_without_python_does_not_keep_the_others_from_it(spaces, benched, tmp_path):
     for name in ("sh", "cat", "nsenter"):
         (tmp_path / name).symlink_to(shutil.which(name))
     spaces[TWO].path = str(tmp_path)
     result = benched(seconds=0.1)
-    assert {why for its in missing(result).values() for why in its.values()} == {f"there is no perl on {TWO}"}
+    assert {why for its in missing(result).values() for why in its.values()} == {f"{TWO}: {NO_PYTHON}"}
     assert [pair for pair in result.pairs if not pair.planes[OVERLAY].missing]
 
 
 @pytest.fixture
 def agent(spaces):
-    made = Program(
-        spaces[ONE],
-        "bench-agent.pl",
-        ("bench", "0123456789abcdef", spaces[ONE].address, "0", "60"),
-        Answers("0123456789abcdef"),
-        limit=LIMIT,
-    )
+    made = Program(spaces[ONE], "bench", "0123456789abcdef", (spaces[ONE].address, 0), Answers(), seconds=60)
     cancel = Cancel()
     assert made.listen(lambda said: said.port, 10, SystemClock(cancel), cancel)
     yield made
@@ -188,7 +189,7 @@ def test_a_stranger_gets_nothing(spaces, agent):
 import socket, sys
 at = (sys.argv[1], int(sys.argv[2]))
 with socket.create_connection(at, 10) as s:
-    s.sendall(b"0123456789abcdee echo 1 0 5\\n" + b"x" * 64)
+    s.sendall(b"0123456789abcdee requests 1 0 5".ljust(64) + b"x" * 64)
     try: print(s.recv(100))
     except ConnectionError: print(b"")
 with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as s:
@@ -206,7 +207,7 @@ with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as s:
 @pytest.mark.parametrize("end", ["its input ends", "it is killed"])
 def test_nothing_is_left_when_it_ends_without_a_word(spaces, agent, end):
     drop(spaces[TWO], "-p", "tcp", "-j", "DROP")
-    agent.tell([f"stream 1 {spaces[TWO].address} 9 3 1"])
+    agent.tell([f"stream 1 {spaces[TWO].address} 9 1 3"])
     wait_for(lambda: len(children(spaces[ONE].process.pid)) == 3, 10, "its children")
     its = children(spaces[ONE].process.pid)
     if end == "its input ends":

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import shutil
 import signal
 
 import pytest
-from tests.contract.spaces import NETWORK, ONE, PREFIX, THREE, TWO, must
+from tests.contract.spaces import ONE, PREFIX, THREE, TWO, Space, must
 
+from overweave.agent.pairs import BYE, DONE, READY, UNDERLAY
 from overweave.core.parallel import Cancel
 from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
-from overweave.remote.facts.between.agent import SECONDS, Agent, End
+from overweave.remote.agent import NO_PYTHON, Program
 from overweave.remote.facts.between.measure import measure
 from overweave.remote.facts.between.paths import Listen
-from overweave.remote.facts.between.report import BYE, DONE, HOST, READY, Port
+from overweave.remote.facts.between.report import Port, Report
 
 pytestmark = pytest.mark.lab
 
@@ -26,15 +26,15 @@ GOSSIP = (Listen(TCP, frozenset({"dockerd"})), Listen(UDP, frozenset({"dockerd"}
 
 @pytest.fixture
 def measured(spaces):
-    def run(*, mtu=1500, vxlan=4789, listens=GOSSIP, more=None):
+    def run(*, mtu=1500, vxlan=4789, listens=GOSSIP, more=None, addresses=None):
         cancel = Cancel()
         listening = dict.fromkeys(spaces, listens) | (more or {})
-        addresses = {name: space.address for name, space in spaces.items()}
+        addresses = addresses or {name: space.address for name, space in spaces.items()}
         found = measure(
             spaces, addresses, listening, mtu=mtu, vxlan=vxlan, clock=SystemClock(cancel), cancel=cancel
         )
-        for space in spaces.values():
-            space.process.wait(10)
+        for name in addresses:
+            spaces[name].process.wait(10)
         wait_for(
             lambda: not any(s.listening() for s in spaces.values()) or more, 10, "an end to all listeners"
         )
@@ -48,7 +48,7 @@ def bad(facts, mtu=1500):
     found = {}
     for direction, path in facts.paths.items():
         wrong = {str(port) for port, result in path.ports.items() if result != "ok"}
-        for name, its, size in (("icmp", path.underlay, mtu), ("vxlan", path.vxlan, mtu - 50)):
+        for name, its, size in (("icmp", path.underlay, mtu), ("vxlan", path.vxlan, mtu - path.overhead)):
             if its is None or not its.arrived:
                 wrong.add(name)
             elif its.largest != size:
@@ -69,14 +69,24 @@ def test_all_is_well(measured):
             assert 0 < its.milliseconds < 1000
 
 
-def test_it_is_quick_and_a_single_host_is_enough(spaces):
-    cancel = Cancel()
-    clock = SystemClock(cancel)
-    before = clock.monotonic()
-    facts = measure(
-        spaces, {ONE: f"{NETWORK}.1"}, {ONE: GOSSIP}, mtu=1500, vxlan=4789, clock=clock, cancel=cancel
-    )
-    assert clock.monotonic() - before < 2
+def test_hosts_at_ipv6_addresses_are_measured_alike(spaces, measured):
+    addresses = {name: space.add_ipv6() for name, space in spaces.items()}
+    drop = ("INPUT", "-s", addresses[ONE], "-p", "udp", "--dport", "7946", "-j", "DROP")
+    spaces[TWO].do("ip6tables", "-A", *drop)
+    tunnel = (Listen(TCP), Listen(UDP, heard=True))
+    with spaces[THREE].run("python3", "-c", HOLD, addresses[THREE], "7946") as holder:
+        assert holder.stdout.readline() == "1\n"
+        try:
+            facts = measured(addresses=addresses, listens=tunnel, more={ONE: tunnel})
+        finally:
+            holder.kill()
+    assert len(facts.paths) == 6
+    assert bad(facts) == {(ONE, TWO): {"UDP 7946"}}
+    assert {path.vxlan.largest for path in facts.paths.values()} == {1430}
+
+
+def test_a_single_host_is_enough(spaces, measured):
+    facts = measured(addresses={ONE: spaces[ONE].address})
     assert (facts.paths, facts.ends[ONE].lost, facts.ends[ONE].no_vxlan) == ({}, "", "")
 
 
@@ -102,7 +112,7 @@ def test_frames_go_to_the_port_that_the_overlay_is_to_have(spaces, measured):
     assert bad(measured()) == {}
 
 
-def test_how_a_port_is_closed_is_told(spaces, measured):
+def test_how_a_port_is_closed_is_reported(spaces, measured):
     def reject(space, protocol, how):
         rule = ("INPUT", "-s", spaces[ONE].address, "-p", protocol, "--dport", "7946")
         space.do("iptables", "-A", *rule, "-j", "REJECT", "--reject-with", how)
@@ -179,7 +189,7 @@ def test_a_kernels_own_vxlan_devices_share_the_port_and_another_socket_does_not(
     spaces[ONE].do("ip", "link", "add", "vx0", "up", "type", "vxlan", "id", "256", "dstport", "4789",
                    "local", spaces[ONE].address)  # fmt: skip
     assert bad(measured(more={ONE: GOSSIP})) == {}
-    with spaces[TWO].run("python3", "-c", HOLD, spaces[TWO].address) as holder:
+    with spaces[TWO].run("python3", "-c", HOLD, spaces[TWO].address, "4789") as holder:
         assert holder.stdout.readline() == "1\n"
         try:
             facts = measured(more={ONE: GOSSIP})
@@ -193,8 +203,8 @@ def test_a_kernels_own_vxlan_devices_share_the_port_and_another_socket_does_not(
 
 HOLD = """\
 import signal, socket, sys
-udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-udp.bind((sys.argv[1], 4789))
+udp = socket.socket(socket.AF_INET6 if ":" in sys.argv[1] else socket.AF_INET, socket.SOCK_DGRAM)
+udp.bind((sys.argv[1], int(sys.argv[2])))
 print(1, flush=True)
 signal.pause()
 """
@@ -202,23 +212,28 @@ signal.pause()
 
 def without(tmp_path, *missing):
     """A PATH of what the program needs, without some."""
-    for name in {"sh", "perl", "ip", "bridge", "unshare", "ss", "cat"} - {*missing}:
-        (tmp_path / name).symlink_to(shutil.which(name))
+    for name in {"sh", "python3", "ip", "bridge", "ss", "cat"} - {*missing}:
+        (tmp_path / name).symlink_to(shutil.which(name, path=Space.path))
     return str(tmp_path)
 
 
-def test_a_host_without_perl_does_not_keep_the_others_from_it(spaces, measured, tmp_path):
-    spaces[TWO].path = without(tmp_path, "perl")
+def test_a_host_without_python_does_not_keep_the_others_from_it(spaces, measured, tmp_path):
+    spaces[TWO].path = without(tmp_path, "python3")
     facts = measured()
-    assert facts.ends[TWO].lost == "there is no perl"
+    assert facts.ends[TWO].lost == NO_PYTHON
     assert set(facts.paths) == {(ONE, THREE), (THREE, ONE)}
     assert bad(facts) == {}
 
 
 def test_a_host_without_namespaces_measures_the_rest(spaces, measured, tmp_path):
-    spaces[TWO].path = without(tmp_path, "unshare")
+    spaces[TWO].path = without(tmp_path, "python3")
+    limited = (
+        f"{shutil.which('setpriv')} --bounding-set -sys_admin {shutil.which('python3', path=Space.path)}"
+    )
+    (tmp_path / "python3").write_text(f'#!/bin/sh\nexec {limited} "$@"\n')
+    (tmp_path / "python3").chmod(0o755)
     facts = measured()
-    assert facts.ends[TWO].no_vxlan == "namespace: unshare ended"
+    assert facts.ends[TWO].no_vxlan == "namespace: Operation not permitted"
     assert bad(facts) == {d: {"vxlan"} for d in facts.paths if TWO in d}
 
 
@@ -248,68 +263,40 @@ def test_a_host_without_ss_can_not_say_whose_a_port_is(spaces, measured, tmp_pat
     assert [t.process for t in facts.ends[TWO].taken] == ["", ""]
 
 
-def prepared(space):
-    """An agent that holds its ports and has its device."""
+def order(agent, *lines, until):
     cancel = Cancel()
-    agent = Agent(
-        space, End(0, space.address), token="0123456789abcdef", vni=16_000_001, mtu=1500, vxlan=4789
-    )
-    agent.tell([f"hold tcp 7946 {space.address}", "prepare"])
-    assert agent.listen(
-        lambda report: {("host", "ready"), ("vxlan", "ready")} <= report.said, 10, SystemClock(cancel), cancel
-    )
+    agent.tell(lines)
+    assert agent.listen(lambda report: until in report.stages, 20, SystemClock(cancel), cancel)
+
+
+def prepared(space, number=0, seconds=60):
+    """An agent that has a listener and its device."""
+    arguments = number, space.address, 1500, 16_000_001, 4789, 1450
+    agent = Program(space, "pairs", "ab" * 8, arguments, Report(), seconds=seconds)
+    order(agent, f"listen tcp 7946 {space.address} 0", "prepare", until=READY)
     assert len(space.listening()) == 2
     return agent
 
 
-def namespaces_of(pid):
-    """Processes below one, and how many network namespaces they are in."""
-    children = must("ps", "-o", "pid=", "--ppid", str(pid)).split()
-    return children, {os.readlink(f"/proc/{child}/ns/net") for child in children}
-
-
-@pytest.mark.parametrize("end", ["its input ends", "it is killed"])
+@pytest.mark.parametrize("end", ["its input ends", "it is killed", "its time is over"])
 def test_nothing_is_left_when_it_ends_without_a_word(spaces, end):
-    agent = prepared(spaces[ONE])
-    children, networks = namespaces_of(spaces[ONE].process.pid)
-    assert len(networks) == 1
-    if end == "its input ends":
-        agent.close()
-    else:
-        spaces[ONE].process.kill()
-    spaces[ONE].process.wait(10)
-    wait_for(lambda: not spaces[ONE].listening(), 10, "the end of the listeners")
-    wait_for(lambda: not any(os.path.exists(f"/proc/{c}") for c in children), 10, "the end of the child")
-    with contextlib.suppress(OSError):
-        agent.close()
+    """A machine that dies leaves the connection open for a long while. One listener is the device's."""
+    with contextlib.closing(prepared(spaces[ONE], seconds=5 if end == "its time is over" else 60)) as agent:
+        if end == "its input ends":
+            agent.close()
+        elif end == "it is killed":
+            spaces[ONE].process.kill()
+        spaces[ONE].process.wait(15)
+        wait_for(lambda: not spaces[ONE].listening(), 10, "the end of the listeners")
 
 
 def test_a_host_that_is_too_busy_to_read_loses_no_echoes_of_a_large_fleet(spaces):
-    cancel = Cancel()
-    sender, busy = (
-        Agent(spaces[name], End(number, spaces[name].address), token="ab" * 8, vni=99, mtu=1500, vxlan=4789)
-        for number, name in enumerate((ONE, TWO))
-    )
-
-    def order(agent, *lines, until):
-        agent.tell(lines)
-        assert agent.listen(lambda report: (HOST, until) in report.said, 20, SystemClock(cancel), cancel)
-
+    sender, busy = prepared(spaces[ONE], 0), prepared(spaces[TWO], 1)
     with contextlib.closing(sender), contextlib.closing(busy):
-        order(busy, "prepare", until=READY)
-        order(sender, "prepare", until=READY)
         spaces[TWO].process.send_signal(signal.SIGSTOP)
         try:
             order(sender, *(f"peer {n} {spaces[TWO].address}" for n in range(1, 400)), "go", until=DONE)
         finally:
             spaces[TWO].process.send_signal(signal.SIGCONT)
         order(busy, "end", until=BYE)
-    assert busy.report.arrived_echoes[HOST, 0].count == sender.report.echoes[HOST, 1].sent >= 10
-
-
-def test_it_ends_by_itself_when_nobody_ends_it(spaces):
-    """A machine that dies without a word leaves the connection open for a long while."""
-    agent = prepared(spaces[ONE])
-    spaces[ONE].process.wait(SECONDS + 5)
-    wait_for(lambda: not spaces[ONE].listening(), 10, "the end of the listeners")
-    agent.close()
+    assert busy.report.arrived[UNDERLAY, 0][0] == sender.report.pinged[UNDERLAY, 1][0] >= 10

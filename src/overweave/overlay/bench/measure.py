@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import itertools
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+from overweave.agent.bench_traffic import STREAM
 from overweave.core.errors import Refused
 from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import Clock, Progress, Reader
-from overweave.remote.perl_program import Program
+from overweave.remote.agent import NO_PYTHON, Program
 
-from .answers import LIMIT, ROLE, Answers, Ticks
+from .answers import Answers, Ticks
 from .ends import End
 from .figures import (
     DATAGRAMS,
@@ -40,8 +41,9 @@ ROUNDS = 5
 READY_SECONDS = 6.0
 LATE = 10.0
 """Seconds after a measurement should have ended until we give up its programs."""
-SHORT = 3.0
-Agent = Program[Answers]
+ANSWER_SECONDS = 3.0
+OUTPUT_BYTES = 32 << 20
+"""The most that is read from one host: a round of one pair takes a few thousand."""
 
 
 @dataclass(frozen=True)
@@ -137,7 +139,7 @@ class _Bench:
         self._clock, self._cancel = clock, cancel
         self._token = secrets.token_hex(8)
         self._numbers = itertools.count(1)
-        self._agents: dict[tuple[str, str], Agent] = {}
+        self._agents: dict[tuple[str, str], Program[Answers]] = {}
         # Seconds after which a program ends by itself, should the connection be lost.
         self._life = int(count * len(MEASURES) * len(PLANES) * (wanted.seconds + LATE) + 60)
 
@@ -148,22 +150,18 @@ class _Bench:
         end = self._ends[name]
         for plane in self._planes:
             address, port = (end.outer, self._wanted.port) if plane == UNDERLAY else (end.inner, 0)
-            agent = Agent(
+            self._agents[plane, name] = agent = Program(
                 self._readers[name],
-                "bench-agent.pl",
-                (ROLE, self._token, address, str(port), str(self._life)),
-                Answers(self._token),
-                limit=LIMIT,
+                "bench",
+                self._token,
+                (address, port),
+                Answers(),
+                seconds=self._life,
+                limit=OUTPUT_BYTES,
                 namespace=f"/proc/{end.pid}/ns/net" if plane == OVERLAY else "",
             )
-            self._agents[plane, name] = agent
-            agent.listen(
-                lambda answers: bool(answers.port or answers.missing or 0 in answers.failed),
-                READY_SECONDS,
-                self._clock,
-                self._cancel,
-            )
-            if plane == UNDERLAY and port and (errno := agent.report.failed.get(0)):
+            self._wait(agent, lambda answers: bool(answers.port or answers.failed), READY_SECONDS)
+            if port and (errno := agent.report.failed.get(0)):
                 raise Refused(
                     f"port {port} can't be used for the measurement ({errno})",
                     host=name,
@@ -175,40 +173,35 @@ class _Bench:
             agent.close()
 
     def pair(self, pair: Pair) -> Measured:
-        source, target = pair
-        planes = {plane: Plane({}, {}, {}) for plane in PLANES}
+        flows: dict[str, dict[str, Flow]] = {plane: {} for plane in PLANES}
+        round_trips: dict[str, dict[str, Trips]] = {plane: {} for plane in PLANES}
+        missing: dict[str, dict[str, str]] = {plane: {} for plane in PLANES}
         for name, plane in itertools.product(self._measures, self._planes):
-            known = planes[plane]
-            flows, round_trips, missing = dict(known.flows), dict(known.trips), dict(known.missing)
             try:
                 for host in pair:
-                    self._check(self._agents[plane, host], host)
+                    self._check(plane, host)
                 # Don't wait again for a port that lets nothing through.
-                if ONE in missing and name in (MANY, REQUESTS):
-                    raise _NoResult(missing[ONE])
+                if ONE in missing[plane] and name in (MANY, REQUESTS):
+                    raise _NoResult(missing[plane][ONE])
                 if name in (ONE, MANY):
-                    flows[name] = self._flow(
-                        plane, source, target, self._wanted.streams if name == MANY else 1
-                    )
+                    flows[plane][name] = self._flow(plane, *pair, self._wanted.streams if name == MANY else 1)
                 else:
-                    round_trips[name] = self._trips(plane, name, source, target)
+                    round_trips[plane][name] = self._trips(plane, name, *pair)
             except _NoResult as e:
-                missing[name] = str(e)
-            planes[plane] = Plane(flows, round_trips, missing)
-        return Measured(source, target, planes)
+                missing[plane][name] = str(e)
+        return Measured(*pair, {p: Plane(flows[p], round_trips[p], missing[p]) for p in PLANES})
+
+    def _wait(self, agent: Program[Answers], until: Callable[[Answers], bool], seconds: float) -> bool:
+        return agent.listen(until, seconds, self._clock, self._cancel)
 
     def _flow(self, plane: str, source: str, target: str, streams: int) -> Flow:
         before = {name: self._ticks(plane, name) for name in (source, target)}
-        number = self._order(plane, "stream", source, target, streams)
+        number = self._order(plane, STREAM, source, target, streams)
         receiver = self._agents[plane, target]
-        complete = receiver.listen(
-            lambda answers: len(answers.took.get(number, ())) >= streams, SHORT, self._clock, self._cancel
-        )
-        if not complete:
-            raise _NoResult(f"{target} does not say what arrived")
+        if not self._wait(receiver, lambda it: len(it.received.get(number, ())) >= streams, ANSWER_SECONDS):
+            raise _NoResult(f"{target} does not report what arrived")
         after = {name: self._ticks(plane, name) for name in (source, target)}
-        took = receiver.report.took[number].values()
-        bits = sum(8e6 * size / micros for size, micros in took if micros)
+        bits = sum(8e6 * size / us for size, us in receiver.report.received[number].values() if us)
         if not bits:
             raise _NoResult("the connection opens, but no data arrives: full-size packets may get lost (MTU)")
         busy = {name: share for name in before if (share := busy_between(before[name], after[name]))}
@@ -217,24 +210,20 @@ class _Bench:
     def _trips(self, plane: str, what: str, source: str, target: str) -> Trips:
         number = self._order(plane, what, source, target)
         answers = self._agents[plane, source].report
-        if answers.coarse:
-            raise _NoResult(f"the clock of {source} is too coarse")
         lost, micros = answers.rates.get(number, (0, 0))
         try:
             return trips(answers.trips.get(number, {}), lost=lost, seconds=micros / 1e6)
         except ValueError as e:
             raise _NoResult(f"{source} reports {e}") from e
 
-    def _order(self, plane: str, what: str, source: str, target: str, *more: int) -> int:
+    def _order(self, plane: str, what: str, source: str, target: str, streams: int = 1) -> int:
         """Have ``source`` send to ``target``, and wait for the end of it."""
         number, sender = next(self._numbers), self._agents[plane, source]
         end, port = self._ends[target], self._agents[plane, target].report.port
         address = end.inner if plane == OVERLAY else end.outer
-        words = (what, number, address, port, *more, f"{self._wanted.seconds:g}")
+        words = (what, number, address, port, f"{self._wanted.seconds:g}", streams)
         sender.tell([" ".join(map(str, words))])
-        ended = sender.listen(
-            lambda answers: number in answers.done, self._wanted.seconds + LATE, self._clock, self._cancel
-        )
+        ended = self._wait(sender, lambda answers: number in answers.done, self._wanted.seconds + LATE)
         protocol = "UDP" if what == DATAGRAMS else "TCP"
         if errno := sender.report.failed.get(number):
             raise _NoResult(f"{protocol} port {port} of {target} ({address}): {errno}")
@@ -242,21 +231,22 @@ class _Bench:
             raise _NoResult(f"{source} does not finish")
         return number
 
-    def _check(self, agent: Agent, name: str) -> None:
-        if agent.report.missing:
-            raise _NoResult(f"there is no {agent.report.missing} on {name}")
+    def _check(self, plane: str, name: str) -> None:
+        agent = self._agents[plane, name]
+        if agent.no_python:
+            raise _NoResult(f"{name}: {NO_PYTHON}")
         if agent.ended or not agent.report.port:
             raise _NoResult(f"the program on {name} ended early")
 
     def _ticks(self, plane: str, name: str) -> Ticks:
         number, agent = next(self._numbers), self._agents[plane, name]
         agent.tell([f"cpu {number}"])
-        agent.listen(lambda answers: number in answers.cpu, SHORT, self._clock, self._cancel)
+        self._wait(agent, lambda answers: number in answers.cpu, ANSWER_SECONDS)
         return agent.report.cpu.get(number, ())
 
 
 def busy_between(before: Ticks, after: Ticks) -> Busy | None:
-    """None if no time has passed, or if the host did not say."""
+    """None if no time has passed, or if the host did not report."""
     shares = [
         min(1.0, max(0.0, (busy - busy_then) / (up - up_then)))
         for (busy_then, up_then), (busy, up) in zip(before, after, strict=False)

@@ -9,12 +9,12 @@ from functools import cache
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.model import Fleet
 from overweave.overlay.flows import in_vpn
+from overweave.remote.agent import NO_PYTHON
 from overweave.remote.facts.between.paths import PairFacts, Path
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.ssh.relays import INSTALL_PERL
 
 from . import foreign_vxlan
 from .directions import Direction, Group, arrows, groups, some_names
@@ -28,14 +28,14 @@ def measured(facts: FleetFacts) -> list[Finding]:
     port_taken = {finding.host for finding in foreign_vxlan.ports(facts)}
     for name, end in facts.pairs.ends.items() if facts.pairs else ():
         if end.lost:
-            fix = INSTALL_PERL if "no perl" in end.lost else ""
+            fix = "install python3 there" if end.lost == NO_PYTHON else "try `fab preflight` again"
             findings.append(
                 warning(
                     "pairs.measured",
                     f"the paths from and to it were not measured: {end.lost}",
                     matters=f"a firewall between the hosts would be seen only after the deployment "
                     f"({GOSSIP_ISSUES})",
-                    fix=fix or "try `fab preflight` again",
+                    fix=fix,
                     host=name,
                 )
             )

@@ -1,4 +1,4 @@
-"""What an end of a benchmark tells, from lines that nobody vouches for."""
+"""What an end of a benchmark reports, from lines that nobody vouches for."""
 
 from __future__ import annotations
 
@@ -6,71 +6,59 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.overlay.bench.answers import DISTINCT, SHAPES, Answers
+from overweave.overlay.bench.answers import DISTINCT, Answers
 from overweave.overlay.bench.measure import busy_between
-
-TOKEN = "0123456789abcdef"
 
 
 def answers(*lines):
-    made = Answers(TOKEN)
+    made = Answers()
     for line in lines:
-        made.line(f"{TOKEN} bench {line}".encode())
+        made.read(line.split())
     return made
 
 
 def test_what_a_host_says_of_a_run():
     said = answers(
-        "coarse",
         "ready 41234",
         "cpu 1 150/1000 100/500 50/500",
-        "took 2 0 1000000 500000",
-        "took 2 1 2000000 500000",
+        "received 2 0 1000000 500000",
+        "received 2 1 2000000 500000",
         "done 2",
         "trips 3 12:5 1500:2",
         "trips 3 99:1",
-        "rate 3 8 1 200000",
+        "rate 3 1 200000",
         "failed 4 ECONNREFUSED",
     )
     assert said.port == 41234
-    assert said.coarse
-    assert said.took == {2: {0: (1000000, 500000), 1: (2000000, 500000)}}
+    assert said.received == {2: {0: (1000000, 500000), 1: (2000000, 500000)}}
     assert said.done == {2}
     assert said.trips == {3: {12: 5, 1500: 2, 99: 1}}
     assert said.rates == {3: (1, 200000)}
     assert said.failed == {4: "ECONNREFUSED"}
     assert said.cpu == {1: ((150, 1000), (100, 500), (50, 500))}
-    assert answers("missing perl").missing == "perl"
 
 
 @pytest.mark.parametrize(
     "line",
     [
-        b"",
-        b"0123456789abcdef",
-        b"0123456789abcdee bench ready 1",
-        b"0123456789abcdef host ready 1",
-        b"0123456789abcdef bench ready 123456",
-        b"0123456789abcdef bench ready -1",
-        "0123456789abcdef bench ready \u0661".encode(),
-        b"0123456789abcdef bench took 1 0 99999999999999999999999 1",
-        b"0123456789abcdef bench trips 1 5:x",
-        b"0123456789abcdef bench failed 1 \x1b[31m",
-        b"0123456789abcdef bench cpu 1 5/",
-        b"0123456789abcdef bench missing \xff",
-        b"0123456789abcdef bench nothing 1",
+        "ready",
+        "ready 123456",
+        "ready -1",
+        "ready \u0661",
+        "received 1 0 99999999999999999999999 1",
+        "trips 1 5:x",
+        "failed 1 \x1b[31m",
+        "cpu 1 5/",
+        "nothing 1",
     ],
 )
 def test_a_line_that_makes_no_sense_is_as_good_as_none(line):
-    said = Answers(TOKEN)
-    said.line(line)
-    assert said == Answers(TOKEN)
+    assert answers(line) == Answers()
 
 
-@given(st.sampled_from([*SHAPES, "coarse"]), st.text())
-def test_anything_at_all_is_taken_in(what, rest):
-    said = Answers(TOKEN)
-    said.line(f"{TOKEN} bench {what} {rest}".encode(errors="replace"))
+@given(st.sampled_from(["ready", "done", "failed", "received", "trips", "rate", "cpu"]), st.text())
+def test_no_line_puts_unprintable_text_into_a_report(what, rest):
+    assert all(errno.isprintable() for errno in answers(f"{what} {rest}").failed.values())
 
 
 def test_round_trips_without_an_end_are_cut():

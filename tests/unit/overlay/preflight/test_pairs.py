@@ -15,6 +15,7 @@ from overweave.core.findings import Severity
 from overweave.core.model import SPEC_LABEL
 from overweave.overlay.preflight import checks as everything
 from overweave.overlay.preflight import firewall, path_quality, paths, taken_ports
+from overweave.remote.agent import NO_PYTHON
 from overweave.remote.facts.between.paths import HostEnd, PairFacts, Path, Travel
 from overweave.remote.facts.between.report import Port, Taken
 from overweave.remote.facts.firewall import Firewall
@@ -341,11 +342,11 @@ def test_what_a_rule_drops_is_told_with_the_rule(wire):
 
 
 def test_a_host_that_was_not_measured_is_a_warning(wire):
-    wire.ends["host2"] = replace(wire.ends["host2"], lost="there is no perl")
+    wire.ends["host2"] = replace(wire.ends["host2"], lost=NO_PYTHON)
     wire.paths = {d: path for d, path in wire.paths.items() if "host2" not in d}
     finding = wire.only()
     assert brief(finding) == (Severity.WARNING, "pairs.measured", "host2", "")
-    assert "perl-base" in finding.fix
+    assert "python3" in finding.fix
 
 
 def taken(port, process, pid=12, address="10.0.0.11", errno="EADDRINUSE"):

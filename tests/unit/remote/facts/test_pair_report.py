@@ -6,54 +6,49 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.remote.facts.between.report import Arrivals, Echoes, Port, Report, Taken
+from overweave.remote.facts.between.report import Port, Report, Taken
 
-TOKEN = "0123456789abcdef"
 TCP, UDP = Port("tcp", 7946), Port("udp", 7946)
 
 
 def report(*lines):
-    made = Report(TOKEN)
+    made = Report()
     for line in lines:
-        made.line(f"{TOKEN} {line}".encode())
+        made.read(line.split())
     return made
 
 
 def test_what_a_host_says_from_ready_to_bye():
     said = report(
-        "host held tcp 7946 10.0.0.1",
-        "host taken udp 7946 10.0.0.1 EADDRINUSE dockerd 1214",
-        "host ready",
-        "vxlan ready",
-        "host probed tcp 7946 1 ok",
-        "host probed udp 7946 2 ECONNREFUSED",
-        "host echo 1 10 9 0.125 -",
-        "vxlan echo 1 30 0 - EPERM",
-        "host done",
-        "host came udp 7946 2",
-        "vxlan seen 2 10 1450",
-        "host bye",
+        "listening tcp 7946 10.0.0.1",
+        "taken udp 7946 10.0.0.1 EADDRINUSE dockerd 1214",
+        "ready",
+        "probed tcp 7946 1 ok",
+        "probed udp 7946 2 ECONNREFUSED",
+        "pinged underlay 1 10 0.125 -",
+        "pinged vxlan 1 30 - EPERM",
+        "done",
+        "received udp 7946 2",
+        "arrived vxlan 2 10 1450",
+        "bye",
     )
-    assert said.held == {(TCP, "10.0.0.1")}
-    assert list(said.taken.values()) == [Taken(UDP, "10.0.0.1", "EADDRINUSE", "dockerd", 1214)]
-    assert said.said == {("host", "ready"), ("vxlan", "ready"), ("host", "done"), ("host", "bye")}
-    assert said.results == {(TCP, 1): "ok", (UDP, 2): "ECONNREFUSED"}
-    assert said.echoes == {
-        ("host", 1): Echoes(10, 9, 0.125, ""),
-        ("vxlan", 1): Echoes(30, 0, None, "EPERM"),
-    }
-    assert said.arrived_probes == {(UDP, 2)}
-    assert said.arrived_echoes == {("vxlan", 2): Arrivals(10, 1450)}
+    assert said == Report(
+        stages={"ready", "done", "bye"},
+        listening={(TCP, "10.0.0.1")},
+        taken={(UDP, "10.0.0.1"): Taken(UDP, "10.0.0.1", "EADDRINUSE", "dockerd", 1214)},
+        probed={(TCP, 1): "ok", (UDP, 2): "ECONNREFUSED"},
+        received={(UDP, 2)},
+        pinged={("underlay", 1): (10, 0.125, ""), ("vxlan", 1): (30, None, "EPERM")},
+        arrived={("vxlan", 2): (10, 1450)},
+    )
 
 
-def test_a_port_of_something_without_a_process_and_a_host_without_perl():
-    said = report("host taken udp 7946 10.0.0.1 EADDRINUSE - 0", "host missing perl")
-    assert said.taken[UDP, "10.0.0.1"].process == ""
-    assert said.missing == "perl"
+def test_a_port_of_something_without_a_process():
+    assert report("taken udp 7946 10.0.0.1 EADDRINUSE - 0").taken[UDP, "10.0.0.1"].process == ""
 
 
 def test_why_something_failed_is_one_safe_line():
-    said = report("vxlan failed device: \x1b[31mRTNETLINK\x07 answers: Operation not supported " + "x" * 9000)
+    said = report("failed vxlan device: \x1b[31mRTNETLINK\x07 answers: Operation not supported " + "x" * 9000)
     why = said.failed["vxlan"]
     assert why.startswith("device:  [31mRTNETLINK  answers: Operation not supported xxx")
     assert why.isprintable()
@@ -63,67 +58,30 @@ def test_why_something_failed_is_one_safe_line():
 @pytest.mark.parametrize(
     "line",
     [
-        "host probed tcp 7946 1 ok more",
-        "host probed tcp 7946 1 \x1b[31m",
-        "host probed tcp 7946 ٣ ok",
-        "host probed icmp 7946 1 ok",
-        "host probed tcp 999999 1 ok",
-        "host held tcp 7946 host.example",
-        "host taken tcp 7946 10.0.0.1 EADDRINUSE ev\x1bil 1",
-        "host echo 1 10 9 1e999 -",
-        "host echo 1 10 9 nan -",
-        "host seen 1 99999999999 1",
-        "host seen",
-        "host",
+        "probed tcp 7946 1 ok more",
+        "probed tcp 7946 1 \x1b[31m",
+        "probed tcp 7946 ٣ ok",
+        "probed icmp 7946 1 ok",
+        "probed tcp 999999 1 ok",
+        "listening tcp 7946 host.example",
+        "taken tcp 7946 10.0.0.1 EADDRINUSE ev\x1bil 1",
+        "pinged underlay 1 10 1e999 -",
+        "pinged underlay 1 10 nan -",
+        "arrived vxlan 1 99999999999 1",
+        "arrived",
         "other ready",
-        "",
     ],
 )
 def test_a_line_that_makes_no_sense_is_as_good_as_none(line):
-    assert report(line) == Report(TOKEN)
+    assert report(line) == Report()
 
 
-def test_lines_of_others_are_not_taken_for_it():
-    made = Report(TOKEN)
-    for line in (b"host ready", b"Welcome to host1!", b"fedcba9876543210 host ready", b"\xff\xfe\x00"):
-        made.line(line)
-    assert made == Report(TOKEN)
+STARTS = ["failed vxlan", "taken tcp 1 10.0.0.1 EPERM", "probed udp 1 1", "pinged vxlan 1", "arrived vxlan"]
+WORDS = st.sampled_from(["1", "0.1", "-", "ok", "EPERM", "dockerd"]) | st.text()
 
 
-WORDS = st.sampled_from(
-    [
-        "host",
-        "vxlan",
-        "ready",
-        "done",
-        "bye",
-        "failed",
-        "missing",
-        "held",
-        "taken",
-        "probed",
-        "came",
-        "echo",
-        "seen",
-        "tcp",
-        "udp",
-        "7946",
-        "1",
-        "0.1",
-        "-",
-        "ok",
-        "EPERM",
-        "10.0.0.1",
-        "perl",
-        "dockerd",
-    ]
-)
-
-
-@given(st.lists(st.one_of(st.binary(), st.lists(WORDS).map(lambda w: " ".join([TOKEN, *w]).encode()))))
-def test_any_bytes_are_a_report(lines):
-    made = Report(TOKEN)
-    for line in lines:
-        made.line(line)
-    shown = [*made.failed.values(), *made.results.values(), *(t.process for t in made.taken.values())]
+@given(st.sampled_from(STARTS), st.lists(WORDS, max_size=4))
+def test_any_words_are_a_report(start, words):
+    made = report(" ".join([start, *words]))
+    shown = [*made.failed.values(), *made.probed.values(), *(t.process for t in made.taken.values())]
     assert all(text.isprintable() and len(text) <= 500 for text in shown)

@@ -12,20 +12,27 @@ import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MappingProxyType
 
+from overweave.agent.pair_ports import CONNECT, ECHO, GOSSIP
+from overweave.agent.pairs import BYE, DONE, READY
 from overweave.core.errors import OverweaveError
-from overweave.core.ip import is_ipv6
+from overweave.core.ip import is_ipv6, vxlan_overhead
 from overweave.core.parallel import WIDTH, Cancel, each, width_among
 from overweave.core.protocols import Clock, Reader
+from overweave.remote.agent import NO_PYTHON, Program
 
-from .agent import Agent, End
 from .paths import Listen, PairFacts, assemble
-from .report import BYE, DONE, HOST, READY, VXLAN, Report
+from .report import Report
 
 LOWEST_VNI, HIGHEST_VNI = 16_000_000, (1 << 24) - 1
 """Engines count up from 256 or 4096, so they don't use these VNIs."""
 SECONDS = {READY: 6.0, DONE: 6.0, BYE: 3.0}
 """The longest that each stage may take, in seconds. Probes give up after 1.6 s."""
 SLACK_PER_HOST = 0.1
+LIFE_SECONDS, LIFE_PER_PEER = 20, 2
+"""A program ends by itself, even if the connection or the operator's machine is gone. It lives longer in a
+large fleet, where the first one waits until the last one has had its turn."""
+OUTPUT_BYTES = 4 << 20
+"""The most that is read from one host. 1000 peers need a tenth of it."""
 
 
 def measure(
@@ -47,8 +54,9 @@ def measure(
     is forwarded, 0 for all.
     """
     token, vni = secrets.token_hex(8), LOWEST_VNI + secrets.randbelow(HIGHEST_VNI - LOWEST_VNI)
-    ends = {name: End(number, address) for number, (name, address) in enumerate(addresses.items())}
-    agents: dict[str, Agent] = {}
+    numbers = {name: number for number, name in enumerate(addresses)}
+    life = LIFE_SECONDS + LIFE_PER_PEER * (len(addresses) - 1)
+    agents: dict[str, Program[Report]] = {}
     lost: dict[str, str] = {}
 
     def are_peers(name: str, other: str) -> bool:
@@ -56,27 +64,28 @@ def measure(
         return other != name and is_ipv6(addresses[name]) == is_ipv6(addresses[other])
 
     def start(name: str) -> None:
-        agents[name] = agent = Agent(
-            readers[name], ends[name], token=token, vni=vni, mtu=mtu, vxlan=vxlan, peers=len(ends) - 1
+        address = addresses[name]
+        arguments = numbers[name], address, mtu, vni, vxlan, mtu - vxlan_overhead(address)
+        agents[name] = agent = Program(
+            readers[name], "pairs", token, arguments, Report(), seconds=life, limit=OUTPUT_BYTES
         )
-        agent.tell(
-            " ".join(map(str, ("peer", peer.number, *routers.get(other, (peer.address,)))))
-            for other, peer in ends.items()
+        peers = (
+            " ".join(map(str, ("peer", numbers[other], *routers.get(other, (addresses[other],)))))
+            for other in addresses
             if are_peers(name, other)
         )
-        for want in listens.get(name, ()):
-            at = want.address or addresses[name]
-            agent.tell([f"{'hear' if want.heard else 'hold'} {want.port.protocol} {want.port.number} {at}"])
-        agent.tell(["prepare"])
+        ports = (
+            f"listen {want.port.protocol} {want.port.number} {want.address or address} {want.heard:d}"
+            for want in listens.get(name, ())
+        )
+        agent.tell([*peers, *ports, "prepare"])
 
     def stage(names: Iterable[str], what: str, first: Callable[[str], None], width: int = WIDTH) -> None:
         def work(name: str) -> None:
             first(name)
-            agents[name].listen(
-                _everybody(what), SECONDS[what] + SLACK_PER_HOST * len(addresses), clock, cancel
-            )
-            if (HOST, what) not in agents[name].report.said:
-                raise OverweaveError(_silence(agents[name]))
+            seconds = SECONDS[what] + SLACK_PER_HOST * len(addresses)
+            if not agents[name].listen(lambda report: what in report.stages, seconds, clock, cancel):
+                raise OverweaveError(_why_lost(agents[name]))
 
         outcome = each([name for name in names if name not in lost], work, cancel=cancel, width=width)
         lost.update({name: e.message for name, e in outcome.errors.items()})
@@ -86,7 +95,7 @@ def measure(
         present = [name for name in addresses if name not in lost]
         for name in present:
             agents[name].tell(
-                f"probe {port} {ends[other].number} {mode}"
+                f"probe {port} {numbers[other]} {mode}"
                 for other in present
                 if are_peers(name, other)
                 for port, mode in _probes(agents[other].report, addresses[other], listens.get(other, ()))
@@ -100,17 +109,9 @@ def measure(
     return assemble(mtu, addresses, {name: agent.report for name, agent in agents.items()}, lost, vxlan)
 
 
-def _everybody(what: str) -> Callable[[Report], bool]:
-    """Whether all programs on a host have said ``what``, or none is left to wait for."""
-    return lambda report: (
-        bool(report.missing)
-        or ((HOST, what) in report.said and (VXLAN in report.failed or (VXLAN, what) in report.said))
-    )
-
-
-def _silence(agent: Agent) -> str:
-    if agent.report.missing:
-        return f"there is no {agent.report.missing}"
+def _why_lost(agent: Program[Report]) -> str:
+    if agent.no_python:
+        return NO_PYTHON
     return "the program on it ended early" if agent.ended else "the program on it did not answer in time"
 
 
@@ -121,10 +122,10 @@ def _probes(target: Report, address: str, listens: tuple[Listen, ...]) -> Iterat
         owner = target.taken.get((want.port, address))
         if want.address or not want.reached:
             continue
-        if (want.port, address) in target.held:
-            yield port, "echo"
+        if (want.port, address) in target.listening:
+            yield port, ECHO
         elif owner and owner.process in want.owners:
             if want.port.protocol == "tcp":
-                yield port, "connect"
+                yield port, CONNECT
             elif want.ping:
-                yield port, "gossip"
+                yield port, GOSSIP

@@ -16,7 +16,7 @@ Probe = Callable[[Collection[Pair], Sequence[int]], Mapping[Pair, int]]
 """Sends packets of these sizes, and returns the largest that has ever arrived for each pair, 0 for none."""
 
 SMALLEST = 576
-"""Bytes that every IPv4 path carries."""
+"""Bytes that pass every IPv4 path."""
 STEPS = 24
 """Sizes in one round of the search. Three rounds find any MTU up to 14,000 to the byte."""
 MOST_SEARCHES = 6
@@ -25,8 +25,7 @@ START_SECONDS, ARRIVAL_SECONDS, LIFE_SECONDS = 10.0, 1.0, 120
 
 @dataclass(frozen=True)
 class Bottleneck:
-    """The path from ``source`` to ``target`` carries packets of ``mtu`` bytes whole, and none carries
-    less."""
+    """The path from ``source`` to ``target`` has the smallest MTU."""
 
     mtu: int
     source: str
@@ -42,8 +41,8 @@ def find_bottleneck(
     clock: Clock,
     cancel: Cancel,
 ) -> Bottleneck | None:
-    """None if all paths carry ``size`` bytes. ``endpoints`` has the HOST:PORT at which one host reaches the
-    UDP ``port`` of another. Hosts that can't take part are left out, and so are paths that carry nothing."""
+    """None if all paths pass ``size`` bytes. ``endpoints`` has the HOST:PORT at which one host reaches the
+    UDP ``port`` of another. Hosts that can't take part are left out, and so are paths that pass nothing."""
     token = secrets.token_hex(8)
     names = dict.fromkeys(name for pair in endpoints for name in pair)
     numbers = {name: at for at, name in enumerate(names)}

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
+from overweave.agent.pairs import UNDERLAY, VXLAN
 from overweave.core.ip import is_ipv6, vxlan_overhead
 from overweave.core.model import VXLAN_OVERHEAD, VXLAN_PORT
 
-from .report import BYE, DONE, HOST, VXLAN, Arrivals, Port, Report, Taken
+from .report import Port, Report, Taken
 
 
 @dataclass(frozen=True)
@@ -50,7 +51,7 @@ class Travel:
 @dataclass(frozen=True)
 class Path:
     """One direction between two hosts. ``ports`` says for each port that was probed: ok, silent (no answer),
-    mute (a connection that carried nothing) or the errno. ``underlay`` and ``vxlan`` are None if they were
+    mute (a connection without an answer) or the errno. ``underlay`` and ``vxlan`` are None if they were
     not measured. ``overhead``: the bytes that VXLAN adds to a packet on this path."""
 
     ports: Mapping[Port, str] = field(default_factory=dict)
@@ -61,20 +62,19 @@ class Path:
 
 @dataclass(frozen=True)
 class HostEnd:
-    """``lost`` says why nothing was measured on a host. ``no_vxlan`` and ``no_echoes`` say why VXLAN or echo
-    requests were not. ``control`` is the address of its ports, if VXLAN has another one."""
+    """``lost`` says why nothing was measured on a host, and ``no_vxlan`` why VXLAN was not. ``control`` is
+    the address of its ports, if VXLAN has another one."""
 
     address: str
     taken: tuple[Taken, ...] = ()
     lost: str = ""
     no_vxlan: str = ""
-    no_echoes: str = ""
     control: str = ""
 
 
 @dataclass(frozen=True)
 class PairFacts:
-    """The measurement between all hosts. ``mtu`` is the packet size in bytes that the underlay has to carry.
+    """The measurement between all hosts. ``mtu`` is the packet size in bytes that the underlay has to pass.
     ``vxlan`` is the UDP port to which the VXLAN frames went."""
 
     mtu: int
@@ -95,26 +95,21 @@ def assemble(
     addresses: Mapping[str, str],
     reports: Mapping[str, Report],
     lost: Mapping[str, str],
-    vxlan: int = VXLAN_PORT,
+    vxlan: int,
 ) -> PairFacts:
     """Combine the reports of the hosts, which are numbered in the order of ``addresses``. A direction counts
     as measured only if the programs at both ends finished."""
     numbers = {name: number for number, name in enumerate(addresses)}
     ends = {}
     for name, address in addresses.items():
-        report = reports.get(name)
-        ends[name] = HostEnd(
-            address,
-            tuple(sorted(report.taken.values(), key=lambda t: (t.port, t.address))) if report else (),
-            lost.get(name, ""),
-            report.failed.get(VXLAN, "") if report else "",
-            report.failed.get(HOST, "") if report else "",
-        )
-    through = [name for name in addresses if name not in lost]
+        report = reports.get(name, Report())
+        taken = tuple(taken for _, taken in sorted(report.taken.items()))
+        ends[name] = HostEnd(address, taken, lost.get(name, ""), report.failed.get(VXLAN, ""))
+    measured = [name for name in addresses if name not in lost]
     paths = {
         (a, b): _path(reports[a], reports[b], numbers[a], numbers[b], vxlan_overhead(addresses[b]))
-        for a in through
-        for b in through
+        for a in measured
+        for b in measured
         if a != b and is_ipv6(addresses[a]) == is_ipv6(addresses[b])
     }
     return PairFacts(mtu, ends, paths, vxlan)
@@ -123,21 +118,15 @@ def assemble(
 def _path(sender: Report, receiver: Report, from_: int, to: int, overhead: int) -> Path:
     ports = {
         # A probe that arrived counts, even if its answer was lost: that belongs to the other direction.
-        port: "ok" if (port, from_) in receiver.arrived_probes else result
-        for (port, number), result in sender.results.items()
+        port: "ok" if (port, from_) in receiver.received else result
+        for (port, number), result in sender.probed.items()
         if number == to
     }
-    return Path(
-        ports,
-        _travel(HOST, sender, receiver, from_, to),
-        _travel(VXLAN, sender, receiver, from_, to),
-        overhead,
-    )
 
+    def travel(plane: str) -> Travel | None:
+        if (plane, to) not in sender.pinged or plane in receiver.failed:
+            return None
+        sent, milliseconds, error = sender.pinged[plane, to]
+        return Travel(sent, *receiver.arrived.get((plane, from_), (0, 0)), milliseconds, error)
 
-def _travel(role: str, sender: Report, receiver: Report, from_: int, to: int) -> Travel | None:
-    went = sender.echoes.get((role, to))
-    if went is None or role in receiver.failed or not {(role, DONE), (role, BYE)} <= receiver.said:
-        return None
-    arrivals = receiver.arrived_echoes.get((role, from_), Arrivals(0, 0))
-    return Travel(went.sent, arrivals.count, arrivals.largest, went.milliseconds, went.error)
+    return Path(ports, travel(UNDERLAY), travel(VXLAN), overhead)

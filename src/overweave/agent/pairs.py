@@ -1,0 +1,128 @@
+"""One end of a measurement between hosts: probes its peers' ports, and pings them with and without VXLAN.
+
+Hosts have numbers, and all addresses of one family. Input, in this order::
+
+    peer NUMBER ADDRESS [PORT]              PORT: where a router forwards what is meant for this peer
+    listen PROTOCOL PORT ADDRESS 0|1        whether to sniff: see `Listeners.open`
+    prepare
+    probe PROTOCOL PORT NUMBER MODE         see `Probe`
+    go
+    end
+
+Output, where PLANE is underlay or vxlan::
+
+    listening PROTOCOL PORT ADDRESS
+    taken PROTOCOL PORT ADDRESS ERRNO PROCESS PID
+    failed PLANE WHY
+    ready
+    probed PROTOCOL PORT NUMBER ok|silent|mute|ERRNO
+    pinged PLANE NUMBER SENT MILLISECONDS ERRNO
+    done
+    received PROTOCOL PORT NUMBER
+    arrived PLANE NUMBER COUNT LARGEST
+    bye
+"""
+
+from __future__ import annotations
+
+import socket
+
+from .loop import Loop
+from .pair_echoes import Pinger
+from .pair_ports import Listeners, Probe
+from .pair_vxlan import Device, inner_address
+from .protocol import report
+from .sockets import error_name, family_of
+
+UNDERLAY, VXLAN = "underlay", "vxlan"
+READY, DONE, BYE = "ready", "done", "bye"
+POLL_SECONDS = 0.01
+"""Between two checks whether all is done. Each covers all peers, and packets come by the thousand."""
+VXLAN_DELAY = 0.002
+"""Seconds by which its requests follow the underlay's, or sending them would delay the answers to those."""
+
+
+class Endpoint:
+    """Each public method is a command of the input."""
+
+    def __init__(self, loop: Loop, token: str, number: int, address: str, mtu: int, device: Device) -> None:
+        self._loop, self._token, self._number, self._address = loop, token, number, address
+        self._mtu, self._device = mtu, device
+        self._peers: dict[int, str] = {}
+        self._forwarded: dict[int, int] = {}
+        self._listeners = Listeners(loop, token, number)
+        self._probes: dict[tuple[str, str, int], Probe] = {}
+        self._pingers: dict[str, Pinger] = {}
+
+    def peer(self, number: str, address: str, port: str = "0") -> None:
+        self._peers[int(number)] = address
+        self._forwarded[int(number)] = int(port)
+
+    def listen(self, protocol: str, port: str, address: str, sniff: str) -> None:
+        self._listeners.open(protocol, int(port), address, sniff=sniff == "1")
+
+    def prepare(self) -> None:
+        try:
+            self._add_pinger(VXLAN, self._device.open(self._number, self._peers), self._device.mtu)
+        except OSError as error:
+            report(self._token, "failed", VXLAN, error)
+        try:
+            family = family_of(self._address)
+            protocol = socket.IPPROTO_ICMP if family == socket.AF_INET else socket.IPPROTO_ICMPV6
+            sock = socket.socket(family, socket.SOCK_RAW, protocol)
+            sock.bind((self._address, 0))
+            self._add_pinger(UNDERLAY, sock, self._mtu)
+        except OSError as error:
+            report(self._token, "failed", UNDERLAY, "icmp:", error_name(error))
+        report(self._token, READY)
+
+    def probe(self, protocol: str, port: str, number: str, mode: str) -> None:
+        peer = int(number)
+        target = self._peers[peer], self._forwarded[peer] or int(port)
+        message = f"{self._token} {self._number} {peer}".encode()
+        self._probes[protocol, port, peer] = Probe(self._loop, protocol, target, mode, message)
+
+    def go(self) -> None:
+        if underlay := self._pingers.get(UNDERLAY):
+            underlay.start(self._peers)
+        if vxlan := self._pingers.get(VXLAN):
+            vxlan.start({peer: inner_address(peer) for peer in self._peers}, VXLAN_DELAY)
+        for probe in self._probes.values():
+            probe.start(self._address)
+        self._report_when_done()
+
+    def end(self) -> None:
+        for received in self._listeners.received:
+            report(self._token, "received", *received)
+        for plane, pinger in self._pingers.items():
+            pinger.read()
+            for peer, arrived in pinger.arrived.items():
+                report(self._token, "arrived", plane, peer, len(arrived.small), arrived.largest)
+        if VXLAN in self._pingers:
+            self._device.delete()
+        report(self._token, BYE)
+
+    def _add_pinger(self, plane: str, sock: socket.socket, mtu: int) -> None:
+        self._pingers[plane] = Pinger(self._loop, sock, self._token, self._number, mtu)
+
+    def _report_when_done(self) -> None:
+        probed = all(probe.result for probe in self._probes.values())
+        if not (probed and all(pinger.is_done() for pinger in self._pingers.values())):
+            return self._loop.after(POLL_SECONDS, self._report_when_done)
+        for key, probe in self._probes.items():
+            report(self._token, "probed", *key, probe.result)
+        for plane, pinger in self._pingers.items():
+            for peer, series in pinger.stop().items():
+                best = f"{1000 * min(series.round_trips):.3f}" if series.round_trips else "-"
+                report(self._token, "pinged", plane, peer, series.sent, best, series.error or "-")
+        return report(self._token, DONE)
+
+
+def main(token: str, number: str, address: str, mtu: str, vni: str, port: str, inner_mtu: str) -> None:
+    """Packets of ``mtu`` bytes have to pass on the underlay, and of ``inner_mtu`` inside VXLAN, whose frames
+    go to the UDP ``port``."""
+    loop = Loop()
+    device = Device(vni, port, int(inner_mtu), family_of(address))
+    endpoint = Endpoint(loop, token, int(number), address, int(mtu), device)
+    loop.on_line(lambda command, *words: getattr(endpoint, command)(*words))
+    loop.run()
