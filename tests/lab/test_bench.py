@@ -42,7 +42,7 @@ def test_every_pair_is_measured_in_both_planes_and_nothing_is_left(deployed):
     assert all(d["features"]["tx-checksumming"] in (True, False) for d in result["devices"].values())
     assert changes(before, deployed.state()) == []
     for host in deployed.hosts:
-        wait_for(lambda host=host: not host.run(("pgrep", "-x", "perl")).ok, 10, "the end of its programs")
+        wait_for(lambda host=host: not host.run(("pgrep", "python3")).ok, 10, "the end of its programs")
 
 
 @pytest.mark.long

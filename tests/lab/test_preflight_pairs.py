@@ -25,7 +25,7 @@ HOSTS = ("host1", "host2", "host3")
 LEFT = """\
 ip -o link | awk -F': ' '{ print $2 }' | sort
 ss -Hlntu | awk '{ print $1, $5 }' | sort
-ps -e -o comm= | grep -x perl || true
+ps -e -o comm= | grep -xE 'perl|python3.*' || true
 """
 FDB = """\
 for ns in /run/docker/netns/*; do
@@ -274,12 +274,12 @@ def test_vxlans_port_of_somebody_else(clean):
     assert brief == [("pairs.vxlan-port", "error", "host2", "")]
 
 
-def test_a_host_without_perl_is_not_measured(clean):
-    clean.do("host2", "mv /usr/bin/perl /usr/bin/perl.away")
-    clean.undo.append(lambda: clean.do("host2", "mv /usr/bin/perl.away /usr/bin/perl"))
+def test_a_host_without_python_is_not_measured(clean):
+    clean.do("host2", "mkdir /usr/bin/away && mv /usr/bin/python3* /usr/bin/away")
+    clean.undo.append(lambda: clean.do("host2", "mv /usr/bin/away/* /usr/bin && rmdir /usr/bin/away"))
     brief, (found,) = findings(clean)
     assert brief == [("pairs.measured", "warning", "host2", "")]
-    assert "apt-get install perl-base" in found["fix"]
+    assert "python3" in found["fix"]
 
 
 def test_engines_and_store_do_not_notice(deployed):
@@ -312,7 +312,7 @@ def test_nothing_is_left_of_one_that_is_broken_off(place, number):
     before = left(place)
     with place.start("preflight", inventory=place.inventory, start_new_session=True) as process:
         try:
-            wait_for(lambda: "perl" in place.do("host2", LEFT), 20, "the program on the host")
+            wait_for(lambda: "python3" in place.do("host2", LEFT), 20, "the program on the host")
             process.send_signal(number)
             with contextlib.suppress(subprocess.TimeoutExpired):
                 process.wait(10)

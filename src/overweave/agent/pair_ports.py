@@ -130,7 +130,7 @@ class Probe:
         if not is_udp:
             return self._loop.on_writable(sock, lambda: self._connected(sock))
         for delay in UDP_RETRIES:
-            self._loop.after(delay, lambda: self.result or self._send(sock))
+            self._loop.after(delay, lambda: self._send(sock))
         return self._send(sock)
 
     def _connected(self, sock: socket.socket) -> None:
@@ -144,6 +144,8 @@ class Probe:
             self._send(sock)
 
     def _send(self, sock: socket.socket) -> None:
+        if self.result:
+            return
         self._loop.on_readable(sock, lambda: self._receive(sock))
         try:
             sock.send(self._message)

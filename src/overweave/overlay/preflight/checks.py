@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from overweave.core.findings import Finding
 from overweave.overlay import dead_engine
@@ -32,7 +32,7 @@ from . import (
     tunnel_move,
 )
 
-Check = Callable[[FleetFacts], list[Finding]]
+Check = Callable[[FleetFacts], Iterable[Finding]]
 
 CHECKS: tuple[Check, ...] = (
     migration.under_way,
