@@ -11,21 +11,22 @@ from tests.lab import swarms
 from tests.lab.bed import CHECKOUT, GREEN, NOTHING_TO_DO, SLOT, bed_of, differences, fresh
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(900)]
-RELEASE = "5f140571"
 FLEETS = {
-    "swarm": ("28", ()),
-    "swarm-in-a-tunnel": ("28", ("--encrypt",)),
-    "consul": ("20.10-consul", ()),
-    "etcd": ("20.10-etcd", ()),
+    "swarm": ("5f140571", "28", ()),
+    "swarm-in-a-tunnel": ("5f140571", "28", ("--encrypt",)),
+    "consul": ("5f140571", "20.10-consul", ()),
+    "etcd": ("5f140571", "20.10-etcd", ()),
+    "first-swarm": ("e8da776", "28", ()),
+    "first-consul": ("e8da776", "20.10-consul", ()),
+    "first-etcd": ("e8da776", "20.10-etcd", ()),
 }
+BOOT = "$(sed -n 's/^ExecStart=//p' /etc/systemd/system/overweave-boot.service)"
 
 
-@pytest.fixture(scope="module")
-def release(tmp_path_factory):
+def code_of(release, folder):
     """The arguments of `Bed.run` that run the release's code."""
-    archive = subprocess.run(("git", "archive", RELEASE), cwd=CHECKOUT, capture_output=True)
-    assert archive.returncode == 0, f"this clone lacks {RELEASE}: git fetch --unshallow"
-    folder = tmp_path_factory.mktemp("release")
+    archive = subprocess.run(("git", "archive", release), cwd=CHECKOUT, capture_output=True)
+    assert archive.returncode == 0, f"this clone lacks {release}: git fetch --unshallow"
     subprocess.run(("tar", "-x", "-C", folder), input=archive.stdout, check=True)
     environment = {"PYTHONPATH": str(folder / "src")}
     where = (sys.executable, "-c", "import overweave; print(overweave.__file__)")
@@ -38,16 +39,21 @@ def running(bed):
     return {name: state.alive for name, state in bed.state().items()}
 
 
-@pytest.mark.parametrize(("engine", "options"), FLEETS.values(), ids=FLEETS)
-def test_a_fleet_of_the_release_is_taken_over_and_destroyed(release, engine, options, tmp_path):
+@pytest.mark.parametrize(("release", "engine", "options"), FLEETS.values(), ids=FLEETS)
+def test_a_fleet_of_the_release_is_taken_over_and_destroyed(
+    release, engine, options, tmp_path, tmp_path_factory
+):
+    former = code_of(release, tmp_path_factory.mktemp("release"))
     with bed_of(fresh(f"s{SLOT}", 3, f"{swarms.LAN}.0/24", [engine]), tmp_path) as bed:
         bed.make_clean()
-        assert GREEN in bed.deploy("--backend", "auto", *options, **release).ok().out
+        assert GREEN in bed.deploy("--backend", "auto", *options, **former).ok().out
         swarms.run(bed, "host2", "app")
         before = running(bed)
 
         bed.deploy().ok()
         assert bed.deploy().ok().out == NOTHING_TO_DO
+        assert bed.do("host2", "ls /var/lib/overweave/boot").split() == ["boot-gossip.py", "finish-boot.sh"]
+        assert bed.do("host2", f"{BOOT} 2>&1") == "all there: nothing was to be done\n"
         bed.prove(GREEN)
         assert running(bed) == before
 

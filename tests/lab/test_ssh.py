@@ -40,16 +40,11 @@ def test_hosts_that_forward_no_ports_and_allow_few_sessions(hardened):
     assert hardened.fab("doctor").ok().out.startswith("healthy")
 
 
-def test_a_host_whose_ports_nothing_leads_to(hardened):
+def test_a_host_that_forwards_no_ports_needs_no_perl(hardened):
     hardened.do("host2", "chmod a-x /usr/bin/perl")
     hardened.undo.append(lambda: hardened.do("host2", "chmod 755 /usr/bin/perl"))
-    found = hardened.fab("preflight")
-    assert found.status == 4
-    assert "host2: its sshd forwards no ports, and it has no Perl to do that instead" in found.out
-    # What the advice says.
-    setting = "AllowTcpForwarding"
-    hardened.do("host2", f"sed -i 's/^{setting} no/{setting} local/' {SSHD}; systemctl reload ssh")
-    hardened.fab("preflight").ok()
+    assert GREEN in hardened.deploy().ok().out
+    assert hardened.fab("doctor").ok().out.startswith("healthy")
 
 
 def test_25_hosts_behind_a_jump_host_share_one_connection_to_it(bed, tmp_path):

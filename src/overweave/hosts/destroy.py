@@ -11,6 +11,7 @@ from overweave.core.findings import refusals
 from overweave.core.not_asked import unanswered
 from overweave.core.parallel import each
 from overweave.networks.declared.removal import carries_listed, removal, without_listed
+from overweave.overlay import python
 from overweave.overlay.backend import backend_of
 from overweave.overlay.changes import world
 from overweave.overlay.converge import converge
@@ -90,7 +91,8 @@ def _make_teardown(session: Session, facts: FleetFacts, *, alone: bool) -> Plan:
     plan = of_backend.plan_destroy(facts, alone=alone)
     refuse(in_use(facts, plan))
     refuse(of_backend.unseen_users(session, facts, plan))
-    return Plan(listed.stages + plan.stages + remove_unused(facts, plan).stages)
+    last = python.remove(facts, facts.fleet.names, plan)
+    return Plan(listed.stages + plan.stages + remove_unused(facts, plan).stages + last.stages)
 
 
 def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFacts]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from overweave.core.errors import Refused
+from overweave.overlay import python
 from overweave.overlay.backend import backend_of
 from overweave.overlay.leaving import gather_live
 from overweave.overlay.session import Session
@@ -28,7 +29,8 @@ def make_leave(
     removal = backend_of(session.fleet).removal
     plan, address = removal.plan_leave(session, live, name, address, disconnect=disconnect)
     tunnel = tunnel_phases.leave(live.facts, name, address)
-    return Plan((*listed_networks(session, live, name), *plan.stages, *tunnel.stages)), address
+    last = python.remove(live.facts, (name,), plan)
+    return Plan((*listed_networks(session, live, name), *plan.stages, *tunnel.stages, *last.stages)), address
 
 
 def leave(session: Session, name: str, before: Before, *, disconnect: bool = False) -> Change:

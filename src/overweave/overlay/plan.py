@@ -22,7 +22,7 @@ from overweave.remote.steps import (
     Step,
 )
 
-from . import gateway_bridge
+from . import gateway_bridge, python
 from .backend import backend_of
 from .network import LEFT_OVER
 from .tunnel import move
@@ -50,7 +50,8 @@ def plan_deployment(
     overlay = backend_of(facts.fleet).plan_deploy(facts, batch)
     plan = _in_tunnel(overlay, facts, batch)
     refuse(refusals_about(plan, about) if about else ())
-    return _guard(gateway_bridge.make_bridge_first(plan, facts), facts)
+    first = python.install(facts, about or facts.fleet.names)
+    return _guard(Plan(first.stages + gateway_bridge.make_bridge_first(plan, facts).stages), facts)
 
 
 def _in_tunnel(overlay: Plan, facts: FleetFacts, batch: Batch) -> Plan:

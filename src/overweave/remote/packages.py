@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
 from overweave.core.command import Query, Result, change_script, query_file
 from overweave.core.errors import CommandFailed, DeadlineExceeded
@@ -14,7 +15,7 @@ from overweave.core.waiting import wait_until
 from .facts.before import FOLDER
 
 LIST = f"{FOLDER}/packages"
-"""The packages that Overweave has installed on the host. packages-own.sh describes the format."""
+"""The packages that Overweave has installed for the tunnel. packages-own.sh describes the format."""
 OWN = query_file(script("packages-own.sh") + 'own "$1" | cut -d : -f 1', LIST)
 LOCK_SECONDS = 600
 TRY_SECONDS = 50
@@ -22,69 +23,77 @@ TRY_SECONDS = 50
 LOCKED, TIMED_OUT = 75, 124
 
 
-def command(action: str, manager: str, packages: Sequence[str] = ()) -> tuple[str, ...]:
+def command(
+    action: str, manager: str, packages: Sequence[str] = (), listed_in: str = LIST
+) -> tuple[str, ...]:
     """The text of the script, then its arguments."""
-    return (script("packages-own.sh") + script("packages.sh"), action, LIST, manager, *packages)
+    return (script("packages-own.sh") + script("packages.sh"), action, listed_in, manager, *packages)
 
 
-def why_uninstallable(
-    reader: Reader, manager: str, packages: Sequence[str], clock: Clock, progress: Progress
-) -> str:
-    """Why the package manager does not get the packages; "" if it does."""
-    text, *arguments = command("try", manager, packages)
-    trial = Query(("timeout", str(TRY_SECONDS), "sh", "-c", text, "sh", *arguments))
-    try:
-        result = _when_unlocked(lambda: reader.ask(trial)[0], reader.host.name, clock, progress)
-    except DeadlineExceeded as e:
-        return e.message
-    if result.status == TIMED_OUT:
-        return f"{manager} has not fetched them within {TRY_SECONDS} s"
-    return "" if result.ok else _last_line(result) or "its package manager fails without a word"
+def last_line(output: str) -> str:
+    return one_line(output.strip().rpartition("\n")[2], 300)
 
 
-def change(
-    writer: Writer, action: str, manager: str, packages: Sequence[str], clock: Clock, progress: Progress
-) -> None:
-    """``action`` is install or remove. Raises `CommandFailed`, or `DeadlineExceeded` if the lock stays
-    taken."""
-    host, wanted = writer.host.name, change_script(*command(action, manager, packages))
+@dataclass(frozen=True)
+class Packages:
+    """``listed_in`` is the file that names what our own transactions have installed."""
 
-    def attempt() -> Result:
+    manager: str
+    clock: Clock
+    progress: Progress
+    listed_in: str = LIST
+
+    def why_uninstallable(self, reader: Reader, packages: Sequence[str]) -> str:
+        """Why the package manager does not get the packages; "" if it does."""
+        text, *arguments = command("try", self.manager, packages)
+        trial = Query(("timeout", str(TRY_SECONDS), "sh", "-c", text, "sh", *arguments))
         try:
-            return writer.do(wanted)
-        except CommandFailed as e:
-            if e.status != LOCKED:
-                shown = " ".join((manager, action, *packages))
-                raise CommandFailed(shown, e.status, e.output, host=host) from e
-            return Result(wanted, LOCKED, e.output, "")
+            result = self._when_unlocked(lambda: reader.ask(trial)[0], reader.host.name)
+        except DeadlineExceeded as e:
+            return e.message
+        if result.status == TIMED_OUT:
+            return f"{self.manager} has not fetched them within {TRY_SECONDS} s"
+        return "" if result.ok else last_line(result.output) or "its package manager fails without a message"
 
-    for line in _when_unlocked(attempt, host, clock, progress).stdout.splitlines():
-        progress(host, one_line(line, 200))
-
-
-def _when_unlocked(attempt: Callable[[], Result], host: str, clock: Clock, progress: Progress) -> Result:
-    holder = ""
-
-    def unless_locked() -> Result | None:
-        nonlocal holder
-        result = attempt()
-        if result.status != LOCKED:
-            return result
-        if holder != (holder := _last_line(result)):
-            progress(host, f"waiting for the package lock, which is held by {holder}")
-        return None
-
-    try:
-        return wait_until(
-            unless_locked, what="the package lock", seconds=LOCK_SECONDS, clock=clock, interval=0.5, longest=3
+    def change(self, writer: Writer, action: str, packages: Sequence[str] = ()) -> None:
+        """``action`` is install, undo or remove. Raises `CommandFailed`, or `DeadlineExceeded` if the lock
+        stays taken."""
+        host, wanted = (
+            writer.host.name,
+            change_script(*command(action, self.manager, packages, self.listed_in)),
         )
-    except DeadlineExceeded as e:
-        raise DeadlineExceeded(
-            f"after {LOCK_SECONDS // 60} minutes, the package lock is still held by {holder}",
-            host=host,
-            hint="when the lock is free, run the same command again",
-        ) from e
 
+        def attempt() -> Result:
+            try:
+                return writer.do(wanted)
+            except CommandFailed as e:
+                if e.status != LOCKED:
+                    shown = " ".join((self.manager, action, *packages))
+                    raise CommandFailed(shown, e.status, e.output, host=host) from e
+                return Result(wanted, LOCKED, e.output, "")
 
-def _last_line(result: Result) -> str:
-    return one_line(result.output.rpartition("\n")[2], 300)
+        for line in self._when_unlocked(attempt, host).stdout.splitlines():
+            self.progress(host, one_line(line, 200))
+
+    def _when_unlocked(self, attempt: Callable[[], Result], host: str) -> Result:
+        holder = ""
+
+        def unless_locked() -> Result | None:
+            nonlocal holder
+            result = attempt()
+            if result.status != LOCKED:
+                return result
+            if holder != (holder := last_line(result.output)):
+                self.progress(host, f"waiting for the package lock, which is held by {holder}")
+            return None
+
+        try:
+            return wait_until(
+                unless_locked, what="", seconds=LOCK_SECONDS, clock=self.clock, interval=0.5, longest=3
+            )
+        except DeadlineExceeded as e:
+            raise DeadlineExceeded(
+                f"after {LOCK_SECONDS // 60} minutes, the package lock is still held by {holder}",
+                host=host,
+                hint="when the lock is free, run the same command again",
+            ) from e

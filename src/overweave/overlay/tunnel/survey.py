@@ -18,7 +18,7 @@ from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import ipv4, number
 from overweave.remote.facts.survey import Survey
-from overweave.remote.packages import why_uninstallable
+from overweave.remote.packages import Packages
 
 from .connections import Pair, endpoint, keeping_known, noted_endpoints
 from .mtu import with_bottleneck
@@ -148,8 +148,8 @@ def _try_packages(session: Session, facts: FleetFacts) -> dict[str, str]:
     wanted = {n: packages for n, t in tools.items() if t.manager and (packages := missing_packages(t))}
 
     def try_on(name: str) -> str:
-        host, manager = session.hosts[name], tools[name].manager
-        return why_uninstallable(host, manager, wanted[name], session.clock, session.progress)
+        packages = Packages(tools[name].manager, session.clock, session.progress)
+        return packages.why_uninstallable(session.hosts[name], wanted[name])
 
     reasons = each(wanted, try_on, cancel=session.cancel).all()
     return {name: why for name, why in reasons.items() if why}

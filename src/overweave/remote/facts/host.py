@@ -33,6 +33,7 @@ from . import (
     interfaces,
     known,
     peers,
+    python,
     routing,
     tunnel,
 )
@@ -51,6 +52,7 @@ from .interfaces import Interfaces, Route
 from .known import Known
 from .parsing import NONSENSE, ip, ipv4
 from .peers import Peers
+from .python import Python
 from .question import Answers, Question, ask_all
 from .tunnel import TunnelFacts
 
@@ -113,6 +115,7 @@ class HostFacts:
     tunnel: TunnelFacts = field(default_factory=TunnelFacts)
     rejoining: bool = False
     policy_routes: tuple[Route, ...] = ()
+    python: Python = field(default_factory=Python)
 
     @cached_property
     def known(self) -> tuple[Known, ...]:
@@ -207,6 +210,7 @@ def _ask(reader: Reader) -> Answers:
         certificate.QUESTION,
         peers.QUESTION,
         tunnel.QUESTION,
+        python.QUESTION,
     )
 
 
@@ -255,6 +259,7 @@ def gather_host(reader: Reader, known: Engine | None = None) -> HostFacts:
             peers=answers[peers.QUESTION],
             policy_routes=answers[routing.POLICY_ROUTES],
             tunnel=answers[tunnel.QUESTION],
+            python=answers[python.QUESTION],
         )
     except OverweaveError as e:
         e.host = e.host or name

@@ -11,7 +11,7 @@ from overweave.core.protocols import Stream
 
 from .connect import CONNECT_SECONDS
 from .login_noise import AfterMark
-from .relays import INSTALL_PERL, NO_PERL, last_line, port_line
+from .relays import INSTALL_PERL, NO_RELAY, last_line, port_line
 from .transport import PROHIBITED, NotOpened
 
 
@@ -64,9 +64,9 @@ class Ports:
         return stream
 
     def _no_port(self, address: str, port: int, reason: str) -> ConnectionProblem:
-        if reason == NO_PERL:
+        if reason == NO_RELAY:
             return NoWayToPorts(
-                "its sshd forwards no ports, and it has no Perl to do that instead",
+                "its sshd forwards no ports, and it has neither Perl nor bash to do that instead",
                 host=self._host,
                 hint=f"{INSTALL_PERL}; or set `AllowTcpForwarding local` in its sshd_config, without "
                 "`DisableForwarding`, and reload its sshd",

@@ -1,4 +1,4 @@
-"""Perl programs on a host that forward a connection between an ssh session and a socket there."""
+"""Programs on a host that forward a connection between an ssh session and a socket there."""
 
 from __future__ import annotations
 
@@ -12,8 +12,17 @@ PERL = "/usr/bin/perl"
 """The path in perl-base. With a full path it is the same program with and without sudo, whatever PATH
 says."""
 TO_ENGINE, TO_PORT = "engine-relay.pl", "port-relay.pl"
-NO_PERL = "the host has no Perl"
+NO_RELAY = "the host has neither Perl nor bash"
 INSTALL_PERL = "`apt-get install perl-base` there, or the package that has perl"
+BASH_TO_PORT = """\
+{ exec 3<> "/dev/tcp/$2/$3"; } 2>&1 || exit
+printf '%s\\n' "$1"
+cat <&3 &
+cat <&0 >&3 &
+wait -n
+kill $(jobs -p) 2> /dev/null
+"""
+"""The relay to a port where there is no Perl. It needs no Python either: it runs before that is installed."""
 
 
 @cache
@@ -25,7 +34,11 @@ def relay(name: str) -> str:
 def port_line(mark: str, address: str, port: int) -> str:
     """A line for a POSIX shell that connects to a TCP port. It prints the mark, or why it can't connect."""
     command = Command((PERL, "-e", relay(TO_PORT), mark, address, str(port)))
-    return f"test -x {PERL} && exec {command.shell()}; echo {NO_PERL}"
+    bash = Command(("bash", "--norc", "-c", BASH_TO_PORT, "bash", mark, address, str(port)))
+    return (
+        f"test -x {PERL} && exec {command.shell()}; "
+        f"command -v bash > /dev/null && exec {bash.shell()}; echo {NO_RELAY}"
+    )
 
 
 def last_line(said: bytes) -> str:

@@ -41,6 +41,7 @@ from .networks import (
     RejoinNetwork,
     RemoveNetwork,
 )
+from .packages import InstallPackages, RemovePackages
 from .plan import Plan, Stage, Step, make_plan
 from .store_access import GrantAccess
 from .store_keys import AwaitLeader, KeyWrite, PutKeys
@@ -58,7 +59,7 @@ from .swarm import (
 )
 from .swarm_secrets import ChangeAutolock, RenewAuthority, RenewJoinTokens, RenewUnlockKey, UnlockSwarm
 from .tuning import TuneLink
-from .tunnel import ClosePorts, InstallPackages, InstallTunnel, RemovePackages, RemoveTunnel
+from .tunnel import ClosePorts, InstallTunnel, RemoveTunnel
 
 __all__ = [
     "RELOAD",

@@ -133,7 +133,7 @@ class RecordBefore(FileStep):
         return "record its present state, so that `destroy-overlay` can restore it"
 
     def change(self) -> Change:
-        return _write(RECORD_PATH, self.before.text(), mode="600", folder_mode="700")
+        return write_file(RECORD_PATH, self.before.text(), mode="600", folder_mode="700")
 
     def undo(self) -> Note:
         return Note("file", f"rm -f {RECORD_PATH}\n")
@@ -157,8 +157,8 @@ class WriteFile(FileStep):
 
     def change(self) -> Change:
         if self.replaces:
-            return _write(self.path, self.content, self.replaces, then=REPLACE)
-        return _write(self.path, self.content)
+            return write_file(self.path, self.content, self.replaces, then=REPLACE)
+        return write_file(self.path, self.content)
 
     def undo(self) -> Note:
         if not (self.previous or self.replaces):
@@ -184,7 +184,7 @@ class WriteSecret(FileStep):
         return f"{'change' if self.there else 'write'} {self.path}, readable only by root"
 
     def change(self) -> Change:
-        return _write(self.path, self.content, mode=MODE, then=RELOAD if self.reload else "")
+        return write_file(self.path, self.content, mode=MODE, then=RELOAD if self.reload else "")
 
     def undo(self) -> Note:
         if not self.there:
@@ -266,7 +266,7 @@ class RemoveUnit(FileStep):
     undo = no_undo("the next run goes on with the removal")
 
 
-def _write(
+def write_file(
     path: str,
     content: str | Secret,
     *more: str,

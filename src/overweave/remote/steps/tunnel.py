@@ -1,4 +1,4 @@
-"""Steps on a host's end of the encrypted tunnel, and on the packages that it needs."""
+"""Steps on a host's end of the encrypted tunnel."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 
 from overweave.core.command import change_script
 from overweave.core.render import script
-from overweave.remote import packages
 from overweave.remote.facts.tunnel import CLOSED, CONFIG, FOLDER, GUARD, GUARD_UNIT, UNIT
 from overweave.remote.facts.tunnel_files import parse_settings
 from overweave.remote.undo import Note, write_back
@@ -41,42 +40,6 @@ shift 2
 echo "$@" > "$file.new" && mv "$file.new" "$file" && exec sh "$guard" up
 """
 RELOAD_TUNNEL = f"! systemctl --quiet is-active {UNIT} || systemctl reload {UNIT}\n"
-
-
-@dataclass(frozen=True)
-class InstallPackages(HostStep):
-    """Install packages with ``manager``, the host's own package manager."""
-
-    manager: str
-    packages: tuple[str, ...]
-
-    def __str__(self) -> str:
-        return f"install {' and '.join(self.packages)}"
-
-    def run(self, world: World) -> None:
-        packages.change(
-            world.writers[self.host], "install", self.manager, self.packages, world.clock, world.progress
-        )
-
-    def undo(self) -> Note:
-        removal = change_script(*packages.command("undo", self.manager, self.packages))
-        return Note("last", f"{removal.shell()}\n")
-
-
-@dataclass(frozen=True)
-class RemovePackages(HostStep):
-    """Remove the packages that `InstallPackages` brought, unless others need them by now."""
-
-    manager: str
-    packages: tuple[str, ...]
-
-    def __str__(self) -> str:
-        return f"remove {' and '.join(self.packages)}"
-
-    def run(self, world: World) -> None:
-        packages.change(world.writers[self.host], "remove", self.manager, (), world.clock, world.progress)
-
-    undo = no_undo("the next run goes on with the removal")
 
 
 @dataclass(frozen=True)

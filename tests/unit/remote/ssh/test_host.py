@@ -223,6 +223,20 @@ def test_the_answer_of_an_interrupted_command_is_not_that_of_the_next(ssh):
         assert host.do(change("echo", "next")).stdout == "next\n"
 
 
+def test_without_perl_bash_relays_to_a_port(ssh, echo, bare):
+    for name in ("bash", "cat"):
+        (bare / name).symlink_to(f"/bin/{name}")
+    server = Sshd(forwards=False, programs=bare)
+    with running(server), connected(ssh(server, known=[server])) as host, socket.socket() as closed:
+        stream = host.stream("127.0.0.1", echo)
+        stream.sendall(b"\0\xff\n")
+        assert stream.recv(9) == b"\0\xff\n"
+        stream.close()
+        closed.bind(("127.0.0.1", 0))
+        with pytest.raises(ConnectionProblem, match="Connection refused"):
+            host.stream(*closed.getsockname())
+
+
 def test_ports_that_nothing_leads_to_are_told_by_the_setting_and_the_remedy(ssh, echo, bare):
     server = Sshd(forwards=False, programs=bare)
     with running(server), connected(ssh(server, known=[server])) as host:
@@ -232,7 +246,7 @@ def test_ports_that_nothing_leads_to_are_told_by_the_setting_and_the_remedy(ssh,
             with pytest.raises(NoWayToPorts) as caught:
                 ask()
             assert str(caught.value) == (
-                "host1: its sshd forwards no ports, and it has no Perl to do that instead\n"
+                "host1: its sshd forwards no ports, and it has neither Perl nor bash to do that instead\n"
                 f"  -> {INSTALL}; or set `AllowTcpForwarding local` in its sshd_config, without "
                 "`DisableForwarding`, and reload its sshd"
             )

@@ -1,0 +1,94 @@
+"""Steps that install and remove packages with a host's own package manager."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+
+from overweave.core.command import change_script
+from overweave.core.errors import CommandFailed, DeadlineExceeded
+from overweave.remote.facts import python
+from overweave.remote.facts.question import ask_all
+from overweave.remote.packages import LIST, Packages, command, last_line
+from overweave.remote.undo import Note
+
+from .base import HostStep, no_undo
+from .files import write_file
+from .world import World
+
+
+@dataclass(frozen=True)
+class PackageStep(HostStep):
+    manager: str
+    packages: tuple[str, ...]
+
+    def _on_host(self, world: World, listed_in: str = LIST) -> Packages:
+        return Packages(self.manager, world.clock, world.progress, listed_in)
+
+
+@dataclass(frozen=True)
+class InstallPackages(PackageStep):
+    def __str__(self) -> str:
+        return f"install {' and '.join(self.packages)}"
+
+    def run(self, world: World) -> None:
+        self._on_host(world).change(world.writers[self.host], "install", self.packages)
+
+    def undo(self) -> Note:
+        return Note("last", f"{change_script(*command('undo', self.manager, self.packages)).shell()}\n")
+
+
+@dataclass(frozen=True)
+class RemovePackages(PackageStep):
+    """Remove the packages that `InstallPackages` brought, unless others need them by now."""
+
+    def __str__(self) -> str:
+        return f"remove {' and '.join(self.packages)}"
+
+    def run(self, world: World) -> None:
+        self._on_host(world).change(world.writers[self.host], "remove")
+
+    undo = no_undo("the next run goes on with the removal")
+
+
+@dataclass(frozen=True)
+class InstallPython(InstallPackages):
+    """A failure is only a warning, and leaves a marker on the host: the overlay works without Python."""
+
+    def run(self, world: World) -> None:
+        if why := self._install(world):
+            world.writers[self.host].do(write_file(python.FAILED, f"{why}\n", folder_mode="700"))
+            retry = f"install it yourself, or delete {python.FAILED} to have the next deployment try again"
+            world.progress(self.host, f"warning: Python could not be installed: {why}; {retry}")
+
+    def _install(self, world: World) -> str:
+        """Returns why it failed, or ""."""
+        writer, packages = world.writers[self.host], self._on_host(world, python.PACKAGES)
+        # The trial has a time limit, which a mirror that never answers needs.
+        if why := packages.why_uninstallable(writer, self.packages):
+            return why
+        try:
+            packages.change(writer, "install", self.packages)
+        except DeadlineExceeded as e:
+            return e.message
+        except CommandFailed as e:
+            why = last_line(e.output) or f"{self.manager} failed"
+        if not why and ask_all(writer, python.QUESTION)[python.QUESTION].missing:
+            why = f"{self.packages[0]} is not Python 3.8 or later"
+        if why:
+            # What can't be removed now stays listed, for the teardown.
+            with suppress(CommandFailed, DeadlineExceeded):
+                packages.change(writer, "undo", self.packages)
+        return why
+
+    def undo(self) -> Note:
+        removal = change_script(*command("undo", self.manager, self.packages, python.PACKAGES))
+        return Note("last", f"rm -f {python.FAILED}\n{removal.shell()}\n")
+
+
+@dataclass(frozen=True)
+class RemovePython(RemovePackages):
+    """Remove the packages that `InstallPython` brought, unless others need them by now."""
+
+    def run(self, world: World) -> None:
+        self._on_host(world, python.PACKAGES).change(world.writers[self.host], "remove")
