@@ -116,7 +116,7 @@ QUESTIONS = {
         "backends/",
         "overlay/backend",
         "cli/fleet",
-        "cli/report/inventory",
+        "cli/report/new_inventory",
     ),
 }
 """Attributes that tell which backend is in use, and who may read them."""

@@ -2,6 +2,16 @@
 
 import atexit
 import gc
+import sys
+
+
+def cache_bytecode() -> None:
+    """Invoke turns Python's cache off, so that every run would compile hundreds of modules again."""
+    sys.dont_write_bytecode = bool(sys.flags.dont_write_bytecode)
+
+
+# `fab` has done so before it loads the fabfile.
+cache_bytecode()
 
 # A command starts by importing hundreds of modules, which all stay. At its usual pace, the collector of
 # garbage walks through them again and again.

@@ -11,16 +11,12 @@ from overweave.overlay.preflight import advisories
 from overweave.overlay.preflight.engine_settings import FORBIDDING_SWARM
 
 from .executor import FleetContext, Section, cluster_task
-from .options import HOSTS, OptionGroup
-from .session import open_session, show
+from .options import READING, Options
+from .runner import start
 
 
-@cluster_task(section=Section.INSPECT, only_looks=True)
-def backends(
-    c: FleetContext,
-    hosts: OptionGroup = HOSTS,
-    json: str | None = None,
-) -> None:
+@cluster_task(section=Section.INSPECT, read_only=True)
+def backends(c: FleetContext, options: Options = READING) -> None:
     """
     Show which backends each host supports.
 
@@ -30,10 +26,10 @@ def backends(
 
     Example: fab backends -H host1,host2
     """
-    with open_session(c, **hosts, goes_on=True) as session:
-        facts = session.look(lambda: gather_facts(session))
-        abilities = choice.abilities(session.fleet, facts.hosts, advisories.engines(facts))
-        show(text.backends(abilities), data.backends(abilities), json, session.not_asked)
+    with start(c, options, skip_unreachable=True) as run:
+        facts = run.gather(gather_facts)
+        abilities = choice.abilities(run.session.fleet, facts.hosts, advisories.engines(facts))
+        run.show(text.backends(abilities), data.backends(abilities))
         if not abilities.fits:
             raise _refused(abilities)
 

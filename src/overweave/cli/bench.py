@@ -2,26 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-from invoke.exceptions import Exit
-
-from overweave.cli.report import bench_data, bench_text, data, text, tuning_text
+from overweave.cli.report import bench_data, bench_text, tuning_text
 from overweave.core.errors import UsageError
-from overweave.overlay.bench import untune as untuning
 from overweave.overlay.bench.figures import Benchmark
 from overweave.overlay.bench.measure import Wanted
 from overweave.overlay.bench.run import Bench
 from overweave.overlay.bench.settings import candidates
-from overweave.overlay.session import Session
+from overweave.overlay.bench.untune import make_untuning, untune
 from overweave.remote.steps import Stage, make_plan
 
-from . import output_files
 from .executor import FleetContext, Section, cluster_task
-from .options import LOCKED_HOSTS, OptionGroup
-from .session import confirm, open_session, show
+from .options import CHANGING_NETWORK, Options, exit_unless
+from .runner import Run, start
 
-FAILED = 1
 SECONDS = (0.1, 60.0)
 STREAMS = (1, 64)
 QUESTION = "Each setting goes on and off several times, and some NICs drop their link for seconds then."
@@ -29,7 +22,6 @@ PORTS = (0, 65535)
 
 
 @cluster_task(
-    name="bench-overlay",
     section=Section.INSPECT,
     help={
         "seconds": "seconds for each of the 8 measurements of a pair (default: 1)",
@@ -44,17 +36,13 @@ PORTS = (0, 65535)
 )
 def bench_overlay(
     c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    network: str | None = None,
+    options: Options = CHANGING_NETWORK,
     seconds: float = 1.0,
     streams: int = 4,
     port: int = 0,
     all_pairs: bool = False,
-    json: str | None = None,
     tune: bool = False,
     untune: bool = False,
-    dry_run: bool = False,
-    yes: bool = False,
 ) -> None:
     """
     Measure the overlay's speed, and what limits it.
@@ -71,55 +59,51 @@ def bench_overlay(
     """
     if tune and untune:
         raise UsageError("--tune and --untune contradict each other", hint="choose one of them")
-    wanted = Wanted(
-        _within("--seconds", seconds, SECONDS), _within("--streams", streams, STREAMS),
-        _within("--port", port, PORTS), all_pairs,
-    )  # fmt: skip
-    output_files.wanted(json=json)
-    only_looks = dry_run or not (tune or untune)
-    with open_session(c, **hosts, task="bench-overlay", only_looks=only_looks, network=network) as session:
+    _check_range("--seconds", seconds, *SECONDS)
+    _check_range("--streams", streams, *STREAMS)
+    _check_range("--port", port, *PORTS)
+    wanted = Wanted(seconds, streams, port, all_pairs)
+    with start(c, options, read_only=options.dry_run or not (tune or untune)) as run:
         if untune:
-            plan = untuning.make_untuning(session, session.fleet.names)
-            show(text.plan(plan, session.fleet.names), data.plan(plan), json)
-            if not dry_run:
-                untuning.untune(session, plan)
+            _untune(run)
         elif tune:
-            _tune(session, Bench(session, wanted), json, dry_run=dry_run, yes=yes)
+            _tune(run, Bench(run.session, wanted))
         else:
-            _conclude(Bench(session, wanted).measure(), json)
+            _conclude(run, Bench(run.session, wanted).measure())
 
 
-def _tune(session: Session, bench: Bench, json: str | None, *, dry_run: bool, yes: bool) -> None:
+def _untune(run: Run) -> None:
+    plan = make_untuning(run.session, run.session.fleet.names)
+    run.show_plan(plan)
+    if not run.options.dry_run:
+        untune(run.session, plan)
+
+
+def _tune(run: Run, bench: Bench) -> None:
     settings = candidates(bench.links())
     plan = make_plan(*(Stage(f"try {kind}", tuple(steps)) for kind, steps in settings.items()))
-    shown = text.plan(plan, session.fleet.names)
-    if dry_run:
-        show(shown, data.plan(plan), json)
+    if run.options.dry_run:
+        run.show_plan(plan)
         return
     if plan:
-        text.console(stderr=json == output_files.STDOUT).print(shown)
-        confirm(QUESTION, yes=yes)
+        run.ask(run.text_of(plan), QUESTION)
     before = bench.measure(settings)
     if before.failed:
-        session.progress("", "nothing is tried on an overlay that fails: `fab validate-overlay` says why")
-        _conclude(before, json)
+        run.progress("", "nothing is tried on an overlay that fails: `fab validate-overlay` says why")
+        _conclude(run, before)
     trials = [bench.tune(kind, steps) for kind, steps in settings.items()]
     after = bench.measure(settings) if any(trial.kept for trial in trials) else before
-    show(tuning_text.tuning(before, trials, after), bench_data.tuning(before, trials, after), json)
-    if after.failed:
-        raise Exit(code=FAILED)
+    run.show(tuning_text.tuning(before, trials, after), bench_data.tuning(before, trials, after))
+    exit_unless(not after.failed)
 
 
-def _conclude(result: Benchmark, json: str | None) -> None:
-    show(bench_text.benchmark(result), bench_data.benchmark(result), json)
-    if result.failed:
-        raise Exit(code=FAILED)
+def _conclude(run: Run, result: Benchmark) -> None:
+    run.show(bench_text.benchmark(result), bench_data.benchmark(result))
+    exit_unless(not result.failed)
 
 
-def _within(option: str, value: Any, bounds: tuple[float, float]) -> Any:
-    lowest, highest = bounds
+def _check_range(option: str, value: float, lowest: float, highest: float) -> None:
     if not lowest <= value <= highest:
         raise UsageError(
-            f"{option} {value}: not between {lowest:g} and {highest:g}", hint="give a number within these"
+            f"{option} {value}: not between {lowest:g} and {highest:g}", hint="give a number in this range"
         )
-    return value

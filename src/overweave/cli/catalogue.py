@@ -17,7 +17,7 @@ from invoke.parser.argument import Argument
 from .executor import ClusterTask, Section
 from .find_runbooks import source_of
 
-FILE = Path(__file__).parents[1] / "core" / "templates" / "tasks.jsonl"
+FILE = Path(__file__).with_name("tasks.jsonl")
 KINDS: dict[str, Any] = {kind.__name__: kind for kind in (str, int, float, bool, list)}
 FIELDS = ("names", "default", "help", "positional", "optional", "incrementable", "attr_name")
 

@@ -8,11 +8,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
+from rich.console import Group
+
 from overweave.backends.swarm.staying import describe_staying
-from overweave.cli.report import text
-from overweave.core.errors import OverweaveError, Refused, Unreachable, UsageError
+from overweave.core.errors import OverweaveError, Unreachable, UsageError
 from overweave.core.model import Fleet, Host
 from overweave.core.not_asked import unanswered
+from overweave.core.wording import comma_list, listed_first
 from overweave.hosts import destroy, destroy_dead
 from overweave.inventory.hosts_option import parse_host
 from overweave.networks.declared.removal import without_listed
@@ -20,27 +22,20 @@ from overweave.overlay.bench.untune import make_untuning
 from overweave.overlay.restarts import told_of_deleted
 from overweave.remote.steps import Plan
 
-from . import fleet
 from .executor import FleetContext, Section, cluster_task
-from .options import LOCKED_HOSTS, OptionGroup
-from .runner import start
-from .session import Progress, answers, confirm, fleet_of
+from .options import HOSTS, Options
+from .runner import host_of, start
+from .session import Progress, confirm, fleet_of, refuse_alive
+
+DESTROYING = HOSTS.plus("wait_lock", "network", "yes", "dry_run")
 
 
 @cluster_task(
-    name="destroy-overlay",
     section=Section.START,
     featured=5,
     help={"dead": "hosts that are gone for good, with commas"},
 )
-def destroy_overlay(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    network: str | None = None,
-    yes: bool = False,
-    dry_run: bool = False,
-    dead: str = "",
-) -> None:
+def destroy_overlay(c: FleetContext, options: Options = DESTROYING, dead: str = "") -> None:
     """
     Remove the overlay, and leave the hosts as they were.
 
@@ -52,50 +47,41 @@ def destroy_overlay(
     Example: fab destroy-overlay -H host1,host2 --yes
     """
     progress = Progress()
-    wanted = fleet_of(c, hosts["inventory"], progress, network=network)
-    gone = [
-        _dead_host(c, name.strip(), hosts["inventory"], progress) for name in dead.split(",") if name.strip()
-    ]
+    wanted = fleet_of(c, options.inventory, progress, network=options.network)
+    gone = [_dead_host(c, options, name, progress) for name in comma_list(dead)]
     names = [host.name for host in gone]
     wanted = replace(wanted, hosts=tuple(host for host in wanted.hosts if host.name not in names))
     if not wanted.hosts:
         raise UsageError("--dead names all hosts", hint="then nothing is left to remove")
-    with (
-        _advising_dead(wanted, names, hosts["inventory"]),
-        start(c, "destroy-overlay", hosts, dry_run, progress=progress, among=wanted) as run,
-    ):
+    with _advising_dead(wanted, names, options.inventory), start(c, options, progress, among=wanted) as run:
         session = run.session
         make = partial(destroy_dead.make_teardown, dead=gone)
         facts = destroy.gather_overlay(session)
         plan = make(session, facts)
         plan = Plan(make_untuning(session, session.fleet.names).stages + plan.stages)
         if not plan:
-            text.console().print("nothing to do: nothing of Overweave is here")
+            run.print("nothing to do: nothing of Overweave is here")
             return
-        text.console().print(text.plan(plan, session.fleet.names))
-        for line in describe_staying(without_listed(facts)):
-            text.console().print(line)
-        if dry_run:
+        run.print(Group(run.text_of(plan), *describe_staying(without_listed(facts))))
+        if options.dry_run:
             return
-        question = [f"This removes the overlay from {_some_hosts(session.fleet)}."]
+        hosts = listed_first(session.fleet.names, 5)
+        question = [f"This removes the overlay from {hosts}."]
         question += [f"Continue only if {', '.join(names)} won't come back."] if names else []
-        confirm(" ".join([*question, *told_of_deleted(plan)]), yes=yes)
+        confirm(" ".join([*question, *told_of_deleted(plan)]), yes=options.yes)
         destroy.tear_down(session, plan, make)
-        text.console().print(f"the overlay is removed from {_some_hosts(session.fleet)}")
+        run.print(f"the overlay is removed from {hosts}")
         if (store := session.fleet.store).external:
-            text.console().print(
+            run.print(
                 f"what engines have written under docker/ stays in the Consul at {store.place}: "
                 "others may use it"
             )
 
 
-def _dead_host(c: FleetContext, name: str, inventory: str | None, progress: Progress) -> Host:
-    """Raises `Refused` if it answers: all that a deployment made would stay on it."""
-    wanted, known = fleet.with_host(c.host_names, name, inventory, may_be_lab=not c.own_ssh_config)
+def _dead_host(c: FleetContext, options: Options, name: str, progress: Progress) -> Host:
+    wanted, known = host_of(c, options, name)
     host = known or parse_host(name)
-    progress(host.name, "checking whether it answers over ssh")
-    if answers(c, replace(wanted, hosts=(host,))):
-        raise Refused("the host is not dead: it answers by ssh", host=host.name, hint="take it out of --dead")
+    refuse_alive(c, wanted, host, progress, hint="take it out of --dead")
     return host
 
 
@@ -117,8 +103,3 @@ def _advising_dead(wanted: Fleet, dead: Sequence[str], inventory: str | None) ->
             named = f"destroy-overlay --inventory {shlex.quote(inventory)} --network"
             e.also = [line.replace("destroy-overlay --network", named) for line in e.also]
         raise
-
-
-def _some_hosts(wanted: Fleet) -> str:
-    names = ", ".join(wanted.names[:5])
-    return names if len(wanted.names) <= 5 else f"{names} and {len(wanted.names) - 5} more"

@@ -7,39 +7,33 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from ipaddress import IPv4Address
 
-from invoke.exceptions import Exit
 from rich.console import Group
 from rich.text import Text
 
 from overweave.cli.report import data, not_asked, text
 from overweave.core.errors import UsageError
 from overweave.core.not_asked import NotAsked
+from overweave.core.wording import comma_list, counted
 from overweave.overlay import changes
 from overweave.overlay.doctor import examine
-from overweave.overlay.doctor import repair as doctor_repair
 from overweave.overlay.doctor.endpoints import GONE
 from overweave.overlay.doctor.fault import Checkup
 from overweave.overlay.doctor.plan import returning, steps_for_lost_hosts, unfixable
+from overweave.overlay.doctor.repair import next_plan
+from overweave.overlay.doctor.repair import repair as repair_faults
 from overweave.overlay.doctor.silent import with_silent
-from overweave.overlay.restarts import told_of_deleted
-from overweave.remote.steps import DisconnectEndpoint, Plan, RejoinNetwork, RestartEngine
+from overweave.remote.steps import DisconnectEndpoint, Plan, RejoinNetwork
 
 from .executor import FleetContext, Section, cluster_task
-from .options import LOCKED_HOSTS, OptionGroup
-from .runner import start
-from .session import confirm, confirmed, open_session, show
+from .options import CHANGING, CHECKING, Options, exit_unless
+from .runner import Run, start
+from .session import confirm, confirmed, show
 
-UNHEALTHY = 1
-"""Exit code if the work was done and something is wrong."""
 UNASKED = "what needs a yes was not changed"
 
 
-@cluster_task(section=Section.START, featured=4, only_looks=True)
-def doctor(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    json: str | None = None,
-) -> None:
+@cluster_task(section=Section.START, featured=4, read_only=True)
+def doctor(c: FleetContext, options: Options = CHECKING) -> None:
     """
     Find what is wrong with networks in use.
 
@@ -50,13 +44,13 @@ def doctor(
 
     Example: fab doctor -H host1,host2
     """
-    with open_session(c, **hosts, task="doctor", only_looks=True, goes_on=True) as session:
-        checkup, _ = session.look(lambda: examine.examine(session))
-        missing = session.not_asked or NotAsked()
-        checkup = replace(checkup, faults=with_silent(checkup.faults, missing, session.fleet.control_plane))
-        show(text.checkup(checkup), data.checkup(checkup) | not_asked.data(missing), json)
-        if not checkup.healthy:
-            raise Exit(code=UNHEALTHY)
+    with start(c, options, skip_unreachable=True) as run:
+        checkup, _ = run.gather(examine.examine)
+        missing = run.session.not_asked or NotAsked()
+        faults = with_silent(checkup.faults, missing, run.session.fleet.control_plane)
+        checkup = replace(checkup, faults=faults)
+        show(text.checkup(checkup), data.checkup(checkup) | not_asked.data(missing), options.json)
+        exit_unless(checkup.healthy)
 
 
 @cluster_task(
@@ -68,14 +62,7 @@ def doctor(
     },
     iterable=["gone"],
 )
-def repair(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: str | None = None,
-    gone: list[str] | None = None,
-) -> None:
+def repair(c: FleetContext, options: Options = CHANGING, gone: list[str] | None = None) -> None:
     """
     Fix what doctor finds, and check again.
 
@@ -90,77 +77,60 @@ def repair(
 
     Example: fab repair -H host1,host2 --dry-run
     """
-    leaves = given_up_hosts(
-        gone or (),
-        yes=yes,
-        report=lambda checkup: text.console(stderr=json == "-").print(text.checkup(checkup)),
-    )
-    with start(c, "repair", hosts, dry_run, yes, json) as run:
-        session = run.session
-        if dry_run:
-            checkup, facts = examine.examine(session)
-            plan = doctor_repair.next_plan(session, facts, checkup, leaves.named)
-            left = unfixable(checkup, plan, leaves.named)
-            parts = [text.checkup(checkup)]
-            if plan or not left:
-                parts.append(text.plan(plan, session.fleet.names))
-            if left:
-                count = f"{len(left)} error{'s' * (len(left) > 1)}"
-                parts.append(Text(f"`fab repair` can't fix {count}: see `fix:` above", style="bold red"))
-            show(Group(*parts), data.plan(plan) | {"findings": data.checkup(checkup)["findings"]}, json)
-            if left:
-                raise Exit(code=UNHEALTHY)
+    console = text.console(stderr=options.json == "-")
+    lost = GoneHosts(gone or (), yes=options.yes, report=lambda found: console.print(text.checkup(found)))
+    with start(c, options) as run:
+        if options.dry_run:
+            _show_repair(run, lost.named)
             return
-
-        def show_repair(checkup: Checkup, plan: Plan) -> None:
-            run.ask(Group(text.checkup(checkup), run.text_of(plan)))
-
-        result = doctor_repair.repair(
-            session,
-            changes.world(session),
-            show_repair,
-            lambda plan: confirm(stops(plan), yes=yes, otherwise=UNASKED),
-            leaves,
+        result = repair_faults(
+            run.session,
+            changes.world(run.session),
+            lambda checkup, plan: run.print(Group(text.checkup(checkup), run.text_of(plan))),
+            lambda plan: confirm(stops(plan), yes=options.yes, otherwise=UNASKED),
+            lost,
         )
         seconds = run.progress.seconds
-        steps = len(result.done.steps)
-        if steps:
+        if steps := len(result.done.steps):
             failed = ", then it failed" if result.failed else ""
-            headline = Text(
-                f"{steps} step{'s' * (steps > 1)} done in {seconds:.1f} s{failed}; now:", style="bold"
-            )
+            headline = Text(f"{counted(steps, 'step')} done in {seconds:.1f} s{failed}; now:", style="bold")
         elif result.failed:
             headline = Text("failed before any step was done; as it was seen last:", style="bold")
         elif result.refused:
             headline = Text("nothing was changed; now:", style="bold")
         else:
             headline = Text("nothing to do" if result.after.healthy else "nothing that could be repaired")
-        of_run = data.repair(
-            result.before, result.plan, result.done, result.after, seconds, error=result.failed
-        )
-        show(Group(headline, text.checkup(result.after)), of_run, json)
+        values = data.repair(result.before, result.plan, result.done, result.after, seconds, result.failed)
+        run.show(Group(headline, text.checkup(result.after)), values)
         if stopped := result.failed or result.refused:
             raise stopped
-        if not result.after.healthy:
-            raise Exit(code=UNHEALTHY)
+        exit_unless(result.after.healthy)
+
+
+def _show_repair(run: Run, gone: frozenset[str]) -> None:
+    checkup, facts = examine.examine(run.session)
+    plan = next_plan(run.session, facts, checkup, gone)
+    left = unfixable(checkup, plan, gone)
+    parts = [text.checkup(checkup)]
+    if plan or not left:
+        parts.append(run.text_of(plan))
+    if left:
+        errors = counted(len(left), "error")
+        parts.append(Text(f"`fab repair` can't fix {errors}: see `fix:` above", style="bold red"))
+    run.show(Group(*parts), data.plan(plan) | {"findings": data.checkup(checkup)["findings"]})
+    exit_unless(not left)
 
 
 def stops(plan: Plan) -> str:
     """Says what a plan stops, before somebody is asked."""
     if host := returning(plan):
         return f"This changes the node of {host} in the swarm, and the networks of its containers."
-    restarts = [step for step in plan.steps if isinstance(step, RestartEngine)]
     rejoins = [step for step in plan.steps if isinstance(step, RejoinNetwork)]
-    stops = [
-        *(f"the engine of {step.host}" for step in restarts),
-        *(f"{name} on {step.host}" for step in restarts for name in step.stops if name not in step.deletes),
-        *(f"the connections of {step.container} on {step.host}" for step in rejoins),
-    ]
-    return " ".join([f"These stop for a moment: {', '.join(stops)}.", *told_of_deleted(plan)])
+    return text.interruptions(plan, *(f"the connections of {s.container} on {s.host}" for s in rejoins))
 
 
 def _read_addresses(words: Iterable[str]) -> frozenset[str]:
-    addresses = frozenset(part.strip() for word in words for part in word.split(",") if part.strip())
+    addresses = frozenset(comma_list(*words))
     for address in sorted(addresses):
         try:
             IPv4Address(address)
@@ -172,17 +142,12 @@ def _read_addresses(words: Iterable[str]) -> frozenset[str]:
     return addresses
 
 
-def given_up_hosts(words: Iterable[str], *, yes: bool, report: Callable[[Checkup], None]) -> _Leaving:
-    """``report`` shows the findings before somebody is asked. Raises `UsageError` for a wrong address."""
-    return _Leaving(_read_addresses(words), yes, report)
-
-
-class _Leaving:
+class GoneHosts:
     """Hosts that won't come back: those that ``--gone`` names, and those that somebody confirms when
-    asked."""
+    asked, after ``report`` has shown the findings. Raises `UsageError` for a wrong address."""
 
-    def __init__(self, named: frozenset[str], yes: bool, report: Callable[[Checkup], None]) -> None:
-        self.named, self._yes, self._report = named, yes, report
+    def __init__(self, words: Iterable[str], *, yes: bool, report: Callable[[Checkup], None]) -> None:
+        self.named, self._yes, self._report = _read_addresses(words), yes, report
         self._asked: dict[str, bool] = {}
 
     def __call__(self, checkup: Checkup) -> frozenset[str]:

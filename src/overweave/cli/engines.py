@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from invoke.exceptions import Exit
-from rich.text import Text
 
 from overweave.cli.report import text
 from overweave.core.findings import Severity
@@ -20,24 +19,18 @@ from overweave.remote.apply.run import apply
 from overweave.remote.steps import Plan
 
 from .executor import FleetContext
-from .options import NOT_PROVEN
+from .options import NOT_PROVEN, of_runbook
 from .overlay import end_with
-from .session import Progress, confirm, open_session
+from .runner import Run, start
+from .session import Progress, confirm
 
 
 def restart_engines(
     c: FleetContext, inventory: str | None = None, *, yes: bool = False, dry_run: bool = False
 ) -> None:
     """Restart all engines in turn. Raises `Exit` at the first host after which the proof is red."""
-    progress = Progress()
-    with open_session(
-        c, inventory, progress=progress, task="rolling-engine-restart", only_looks=dry_run
-    ) as session:
-        plans = rolling_restart.make_rolling_restart(session, gather_facts(session))
-        if dry_run:
-            show(plans, session)
-            return
-        _carry_out(plans, session, progress, yes=yes)
+    with start(c, of_runbook("rolling-engine-restart", inventory, yes, dry_run)) as run:
+        _apply_in_turn(run, rolling_restart.make_rolling_restart(run.session, gather_facts(run.session)))
 
 
 def upgrade_engines(
@@ -51,35 +44,35 @@ def upgrade_engines(
 ) -> None:
     """Bring all engines to the version ``to`` by a shell command, one after the other. Raises like
     `restart_engines`, and before the first host if the overlay is already red."""
-    progress = Progress()
-    with open_session(c, inventory, progress=progress, task="engine-upgrade", only_looks=dry_run) as session:
+    with start(c, of_runbook("engine-upgrade", inventory, yes, dry_run)) as run:
+        session = run.session
         facts = gather_facts(session)
         plans = rolling_restart.make_rolling_upgrade(session, facts, by, to)
         if not plans:
-            text.console().print(f"nothing to do: all engines are Docker {to}")
+            run.print(f"nothing to do: all engines are Docker {to}")
             return
         known = advisories.of_upgrade(replace(facts, machines=gather_machines(session, facts)), to)
         for finding in known:
-            text.console().print(Text(finding.line))
-        if dry_run:
-            show(plans, session)
-            return
-        if any(finding.severity is not Severity.NOTE for finding in known):
-            confirm(f"Docker {to} brings the changes and faults above.", yes=yes)
-        matrix = changes.proven(session, facts)
-        if matrix.failed:
-            text.console().print(text.proof(matrix))
-            end_with(matrix, progress)
-        _carry_out(plans, session, progress, yes=yes)
+            run.print(finding.line)
+        if not dry_run:
+            if any(finding.severity is not Severity.NOTE for finding in known):
+                confirm(f"Docker {to} brings the changes and faults above.", yes=yes)
+            if (matrix := changes.proven(session, facts)).failed:
+                run.print(text.proof(matrix))
+                end_with(matrix, run.progress)
+        _apply_in_turn(run, plans)
 
 
-def _carry_out(plans: Iterable[Plan], session: Session, progress: Progress, *, yes: bool) -> None:
+def _apply_in_turn(run: Run, plans: Iterable[Plan]) -> None:
+    if run.options.dry_run:
+        show(plans, run.session)
+        return
     one_by_one(
         plans,
-        act=lambda plan: apply(plan, changes.world(session)),
-        proven=lambda: changes.proven(session, gather_facts(session)),
-        progress=progress,
-        yes=yes,
+        act=lambda plan: apply(plan, changes.world(run.session)),
+        proven=lambda: changes.proven(run.session, gather_facts(run.session)),
+        progress=run.progress,
+        yes=run.options.yes,
     )
 
 
@@ -115,3 +108,11 @@ def one_by_one(
 def outcome(matrix: Matrix) -> str:
     """The result of a proof, as the end of a sentence."""
     return f"the overlay is {matrix.summary}" if matrix.green else matrix.summary
+
+
+def end_recovery(run: Run, what: str, matrix: Matrix) -> None:
+    """Show the proof after the store or the swarm has a quorum again. Raises `Exit` if it is red."""
+    run.print(text.proof(matrix))
+    if matrix.failed:
+        raise Exit(f"overweave: the {what} is back, and the overlay is not green", code=NOT_PROVEN)
+    run.progress("", f"the {what} is back, and {outcome(matrix)}")

@@ -8,11 +8,13 @@ from __future__ import annotations
 import inspect
 import os
 from collections.abc import Callable
+from dataclasses import replace
 from enum import StrEnum
 from typing import Any
 
 import fabric
 from fabric.executor import Executor
+from invoke.collection import Collection
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.parser.argument import Argument
@@ -20,10 +22,12 @@ from invoke.tasks import Call, Task
 
 from overweave.core.errors import Interrupted, OverweaveError, UsageError
 from overweave.core.printable import lines
+from overweave.core.wording import comma_list
 
-from . import called_as, options
+from . import called_as
 from .inventory_file import STDIN, VAGRANT
 from .loudness import LOUDNESS, Loudness
+from .options import HELP, PROOF, Options
 from .signals import interrupt_safely
 
 
@@ -60,7 +64,7 @@ OUTPUT = {
 SHORT = {"quiet": ("q",), "verbose": ("v",)}
 MACHINES = {"vagrant": "use the machines of vagrant/ as hosts; --inventory has the other settings"}
 """The option of every cluster task that takes an inventory."""
-REPORTS = (*options.PROOF, "svg", "timeline")
+REPORTS = (*PROOF, "svg", "timeline")
 """Options that name the file of a report."""
 
 
@@ -83,7 +87,7 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
     """A task for the whole fleet.
 
     It has the options of `OUTPUT`, and with an inventory also that of `MACHINES`. Fabric's ``--dry`` means
-    its ``--dry-run``. A task that has none refuses to run with ``--dry``, unless it ``only_looks``.
+    its ``--dry-run``. A task that has none refuses to run with ``--dry``, unless it is ``read_only``.
     """
 
     help: dict[str, str]
@@ -92,32 +96,30 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
         self,
         body: Callable[..., Any],
         *args: Any,
-        only_looks: bool = False,
+        read_only: bool = False,
         section: Section = Section.OTHERS,
         featured: int = 0,
         **kwargs: Any,
     ) -> None:
-        self.groups = {
-            name: parameter.default
-            for name, parameter in inspect.signature(body).parameters.items()
-            if isinstance(parameter.default, options.OptionGroup)
-        }
+        default = getattr(inspect.signature(body).parameters.get("options"), "default", None)
+        self.shared = default if isinstance(default, Options) else None
+        # Runbooks for earlier versions say `only_looks`.
+        self.read_only = kwargs.pop("only_looks", read_only)
+        self.section, self.featured = section, featured
+        kwargs.setdefault("name", Collection().transform(body.__name__))
         super().__init__(body, *args, **kwargs)
-        self.only_looks, self.section, self.featured = only_looks, section, featured
         named = {name.replace("_", "-") for name in self.argspec(body).parameters}
         own_help = {name.replace("_", "-"): words for name, words in self.help.items()}
-        self.help = {name: words for name, words in options.HELP.items() if name in named} | own_help
+        self.help = {name: words for name, words in HELP.items() if name in named} | own_help
 
     def argspec(self, body: Callable[..., Any]) -> inspect.Signature:
-        """The parameters that become options. A group of options is replaced by its members."""
+        """The parameters that become options. The shared ones take the place of ``options``."""
         signature: inspect.Signature = super().argspec(body)
         parameters: list[inspect.Parameter] = []
         for parameter in signature.parameters.values():
-            if parameter.name in self.groups:
-                parameters += (
-                    inspect.Parameter(name, parameter.kind, default=value)
-                    for name, value in self.groups[parameter.name].items()
-                )
+            if self.shared and parameter.name == "options":
+                defaults = {name: getattr(self.shared, name) for name in self.shared.names}
+                parameters += (parameter.replace(name=name, default=it) for name, it in defaults.items())
             else:
                 parameters.append(parameter)
         return signature.replace(parameters=parameters)
@@ -140,24 +142,26 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
             for name, words in (OUTPUT | (MACHINES if takes_inventory else {})).items()
         ]
 
-    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+    def __call__(self, c: Context, /, *args: Any, **kwargs: Any) -> Any:
         files = {option: kwargs[option] for option in REPORTS if kwargs.get(option)}
         # In somebody's runbook, an option of such a name may mean anything.
         if not files or not self.body.__module__.startswith(f"{__package__}."):
-            return self._run(*args, **kwargs)
-        # Here, and not above: most commands write no report.
+            return self._run(c, *args, **kwargs)
+        # Imported late: most commands write no report.
         from .always_written import always_written
 
-        dry_run = kwargs.get("dry_run") or (self._is_dry(args) and self.has_dry_run)
+        dry_run = kwargs.get("dry_run") or (self._is_dry(c) and self.has_dry_run)
         with always_written(self.name, files, kwargs | {"dry_run": dry_run}):
-            return self._run(*args, **kwargs)
+            return self._run(c, *args, **kwargs)
 
-    def _is_dry(self, args: tuple[Any, ...]) -> bool:
+    def _is_dry(self, c: Context) -> bool:
         """Whether Fabric's ``--dry`` keeps this task from changing something."""
-        return bool(args and isinstance(args[0], Context) and args[0].config.run.dry and not self.only_looks)
+        return isinstance(c, Context) and c.config.run.dry and not self.read_only
 
     def _run(
         self,
+        c: Context,
+        /,
         *args: Any,
         quiet: bool = False,
         verbose: bool = False,
@@ -178,30 +182,18 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
                     "--vagrant takes no inventory from standard input", hint="name a file with --inventory"
                 )
             kwargs["inventory"] = VAGRANT + (kwargs.get("inventory") or "")
-        call = self._bind(args, kwargs)
-        if self._is_dry(args):
-            self._refuse_without_dry_run(args[0])
+        call = self.argspec(self.body).bind_partial(*args, **kwargs)
+        if self._is_dry(c):
+            self._refuse_without_dry_run(c)
             call.arguments["dry_run"] = True
-        return super().__call__(*call.args, **call.kwargs)
-
-    def _bind(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> inspect.BoundArguments:
-        """The arguments for the task's function. Options that belong to a group were given one by one."""
-        grouped = {option for group in self.groups.values() for option in group}
-        own = {name: value for name, value in kwargs.items() if name not in grouped}
-        call = inspect.signature(self.body).bind_partial(*args, **own)
-        for name, group in self.groups.items():
-            values = call.arguments.get(name, group)
-            if not isinstance(values, options.OptionGroup):
-                # An inventory may follow the context without its name: it is the first option of its group.
-                values = group.replace(**{next(iter(group)): values})
-            call.arguments[name] = values.replace(
-                **{option: kwargs[option] for option in group if option in kwargs}
-            )
-        return call
+        if not self.shared:
+            return super().__call__(c, *call.args, **call.kwargs)
+        given = {name: call.arguments.pop(name) for name in self.shared.names if name in call.arguments}
+        return super().__call__(c, options=replace(self.shared, task=self.name, **given), **call.arguments)
 
     @property
     def has_dry_run(self) -> bool:
-        return "dry_run" in inspect.signature(self.body).parameters
+        return "dry_run" in self.argspec(self.body).parameters
 
     def _refuse_without_dry_run(self, c: Context) -> None:
         if not self.has_dry_run:
@@ -218,7 +210,7 @@ def cluster_task(*args: Any, **kwargs: Any) -> Callable[..., Any]:
     `FleetContext`.
 
     ``section`` is its heading in ``--list``. ``featured`` puts it on the first screen, at this position in
-    its section. ``only_looks``: the task is read-only, so it also runs with Fabric's ``--dry``. Options get
+    its section. A ``read_only`` task also runs with Fabric's ``--dry``. Options get
     no short forms from their names, because these would hide Fabric's own, such as -i for a key.
     """
     kwargs.setdefault("auto_shortflags", False)
@@ -230,9 +222,7 @@ class FleetExecutor(Executor):  # type: ignore[misc]
     """Fabric's executor with cluster tasks. It turns our errors into messages and exit codes."""
 
     def expand_calls(self, calls: list[Any], apply_hosts: bool = True) -> list[Any]:
-        names = tuple(
-            name.strip() for name in (self.core[0].args.hosts.value or "").split(",") if name.strip()
-        )
+        names = tuple(comma_list(self.core[0].args.hosts.value or ""))
         expanded: list[Any] = []
         rest: list[Any] = []
         for task in calls:

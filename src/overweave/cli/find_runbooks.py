@@ -98,7 +98,7 @@ class Broken(ClusterTask):
             raise why
 
         call.__doc__ = f"CAN'T BE LOADED: {why.message}"
-        super().__init__(call, name=name, only_looks=True)
+        super().__init__(call, name=name, read_only=True)
         self.why = why
 
 

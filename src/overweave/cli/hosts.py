@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,8 +11,9 @@ from rich.text import Text
 from overweave.backends.swarm.managers import promoted
 from overweave.cli.report import data, text
 from overweave.cli.report.hosts import change
-from overweave.core.errors import Refused, UsageError
+from overweave.core.errors import UsageError
 from overweave.core.model import Fleet, Host
+from overweave.core.wording import comma_list
 from overweave.hosts import add, remove, remove_dead
 from overweave.hosts.change import Change
 from overweave.hosts.replace import make_replace, swap
@@ -21,35 +21,24 @@ from overweave.inventory.decode import decode_text
 from overweave.inventory.hosts_option import parse_host
 from overweave.inventory.yaml_text import lines_of
 from overweave.overlay.bench.untune import make_untuning, untune
-from overweave.overlay.restarts import told_of_deleted
 from overweave.remote.facts.parsing import ip
-from overweave.remote.steps import LeaveNetwork, Plan, RestartEngine
+from overweave.remote.steps import LeaveNetwork, Plan
 
 from . import fleet
 from .executor import FleetContext, Section, cluster_task
 from .inventory_file import file_of
-from .options import GONE, LOCKED_HOSTS, OptionGroup
+from .options import CHANGING_NETWORK, GONE, Options
 from .overlay import end_with
-from .runner import Run, start
-from .session import Progress, answers, show
+from .runner import Run, host_of, start
+from .session import Progress, refuse_alive
 
 
 @cluster_task(
-    name="add-host",
     section=Section.CHANGE,
     featured=2,
     help={"host": "name of a host of the inventory, or several with commas"},
-    positional=["host"],
 )
-def add_host(
-    c: FleetContext,
-    host: str,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    network: str | None = None,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: str | None = None,
-) -> None:
+def add_host(c: FleetContext, host: str, options: Options = CHANGING_NETWORK) -> None:
     """
     Add a host to a deployed overlay.
 
@@ -59,23 +48,24 @@ def add_host(
 
     Example: fab add-host web4
     """
-    names = tuple(dict.fromkeys(word.strip() for word in host.split(",") if word.strip()))
-    wanted = _fleet(c, hosts["inventory"], network, names)
+    names = tuple(dict.fromkeys(comma_list(host)))
+    # The fleet has the new hosts, even if -H names only the others.
+    chosen = c.host_names and [*c.host_names, *(name for name in names if name not in c.host_names)]
+    wanted = fleet.fleet(chosen, options.inventory, may_be_lab=not c.own_ssh_config, network=options.network)
     missing = [name for name in names if name not in wanted.names]
     if missing or not names:
         raise UsageError(
             f"add-host {host}: the inventory has no host {', '.join(missing)}",
             hint="write it under `hosts:` of the inventory first, or name all hosts with -H",
         )
-    with start(c, "add-host", hosts, dry_run, yes, json, among=wanted) as run:
-        if dry_run:
+    with start(c, options, among=wanted) as run:
+        if options.dry_run:
             run.show_plan(add.make_add(run.session, names))
             return
 
         def before(plan: Plan) -> None:
             if plan:
-                stops = _stops(plan)
-                run.ask(run.text_of(plan), stops and f"These stop for a moment: {stops}.")
+                run.ask(run.text_of(plan), text.interruptions(plan))
 
         result = add.add(run.session, names, before)
         listed = ", ".join(names)
@@ -84,7 +74,6 @@ def add_host(
 
 
 @cluster_task(
-    name="remove-host",
     section=Section.CHANGE,
     featured=3,
     help=GONE
@@ -93,19 +82,14 @@ def add_host(
         "dead": "the host is gone for good: don't contact it",
         "disconnect": "disconnect your containers there from the overlay",
     },
-    positional=["host"],
 )
 def remove_host(
     c: FleetContext,
     host: str,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    network: str | None = None,
+    options: Options = CHANGING_NETWORK,
     dead: bool = False,
     disconnect: bool = False,
     address: str = "",
-    dry_run: bool = False,
-    yes: bool = False,
-    json: str | None = None,
 ) -> None:
     """
     Take a host out of the overlay, and leave it as it was.
@@ -118,73 +102,54 @@ def remove_host(
 
     Example: fab remove-host web4
     """
-    wanted, known = fleet.with_host(
-        c.host_names, host, hosts["inventory"], may_be_lab=not c.own_ssh_config, network=network
-    )
+    wanted, known = host_of(c, options, host)
     _check_address(address, dead=dead)
-    wanted_host = known or parse_host(host)
-    rest = replace(wanted, hosts=tuple(other for other in wanted.hosts if other != known))
-    progress = Progress()
+    leaving = known or parse_host(host)
+    name, progress = leaving.name, Progress()
     if dead:
-        _refuse_none(rest, wanted_host)
-        progress(wanted_host.name, "checking whether it answers over ssh")
-        _refuse_alive(c, wanted, wanted_host)
-    among = rest if dead else replace(rest, hosts=(*rest.hosts, wanted_host)) if known is None else wanted
-    with start(c, "remove-host", hosts, dry_run, yes, json, progress, among=among) as run:
+        among = _without(wanted, leaving)
+        refuse_alive(c, wanted, leaving, progress, hint=f"`fab remove-host {name}` removes it properly")
+    else:
+        among = wanted if known else replace(wanted, hosts=(*wanted.hosts, leaving))
+    with start(c, options, progress, among=among) as run:
         session = run.session
-        untuning = Plan() if dead else make_untuning(session, [wanted_host.name])
-        if dry_run:
+        untuning = Plan() if dead else make_untuning(session, [name])
+        if options.dry_run:
             plan, _ = (
-                remove_dead.make_forget(session, wanted_host.name, known, address=address)
+                remove_dead.make_forget(session, name, known, address=address)
                 if dead
-                else remove.make_leave(session, wanted_host.name, disconnect=disconnect)
+                else remove.make_leave(session, name, disconnect=disconnect)
             )
             plan = Plan(untuning.stages + plan.stages)
-            show(text.plan(plan, among.names), data.plan(plan), json)
+            run.show(text.plan(plan, among.names), data.plan(plan))
             return
 
         def before(plan: Plan) -> None:
-            plan = Plan(untuning.stages + plan.stages)
-            if plan:
-                run.ask(text.plan(plan, among.names), _question(wanted_host.name, plan, dead=dead))
+            if plan := Plan(untuning.stages + plan.stages):
+                run.ask(text.plan(plan, among.names), _question(name, plan, dead=dead))
                 untune(session, untuning)
 
         result = (
-            remove_dead.forget(session, wanted_host.name, known, before, address=address)
+            remove_dead.forget(session, name, known, before, address=address)
             if dead
-            else remove.leave(session, wanted_host.name, before, disconnect=disconnect)
+            else remove.leave(session, name, before, disconnect=disconnect)
         )
         result = replace(result, plan=Plan(untuning.stages + result.plan.stages))
-        file = file_of(c.host_names, hosts["inventory"], may_be_lab=not c.own_ssh_config)
-        done = (
-            f"{wanted_host.name} is out of the overlay"
-            if result.plan
-            else f"nothing to do: no host knows {wanted_host.name}"
-        )
+        done = f"{name} is out of the overlay" if result.plan else f"nothing to do: no host knows {name}"
         if any(other.manager for other in wanted.hosts):
             # Otherwise the next deployment demotes it.
-            new = [name for name in promoted(result.plan) if not wanted.host(name).manager]
-            done += "".join(f"; set `manager: true` for {name}, which took its place" for name in new)
-        _conclude(run, "host-removed", (wanted_host.name,), result, done + _to_remove(file, known))
+            new = [other for other in promoted(result.plan) if not wanted.host(other).manager]
+            done += "".join(f"; set `manager: true` for {other}, which took its place" for other in new)
+        file = file_of(c.host_names, options.inventory, may_be_lab=not c.own_ssh_config)
+        _conclude(run, "host-removed", (name,), result, done + _to_remove(file, known))
 
 
 @cluster_task(
-    name="replace-host",
     section=Section.CHANGE,
     featured=4,
     help=GONE | {"host": "its name in the inventory, which the new machine has now"},
-    positional=["host"],
 )
-def replace_host(
-    c: FleetContext,
-    host: str,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    network: str | None = None,
-    address: str = "",
-    dry_run: bool = False,
-    yes: bool = False,
-    json: str | None = None,
-) -> None:
+def replace_host(c: FleetContext, host: str, options: Options = CHANGING_NETWORK, address: str = "") -> None:
     """
     Replace a dead host with a new machine.
 
@@ -193,18 +158,16 @@ def replace_host(
 
     Example: fab replace-host web4
     """
-    wanted, known = fleet.with_host(
-        c.host_names, host, hosts["inventory"], may_be_lab=not c.own_ssh_config, network=network
-    )
+    wanted, known = host_of(c, options, host)
     _check_address(address, dead=True)
     if known is None:
         raise UsageError(
             f"replace-host {host}: the inventory has no host {host}",
             hint="the new machine takes the old one's name: give it its address there",
         )
-    _refuse_none(replace(wanted, hosts=tuple(h for h in wanted.hosts if h != known)), known)
-    with start(c, "replace-host", hosts, dry_run, yes, json, among=wanted) as run:
-        if dry_run:
+    _without(wanted, known)
+    with start(c, options, among=wanted) as run:
+        if options.dry_run:
             gone, added, _ = make_replace(run.session, known.name, address=address)
             run.show_plan(Plan(gone.stages + added.stages))
             return
@@ -217,10 +180,13 @@ def replace_host(
         _conclude(run, "host-replaced", (known.name,), result, f"replaced: {known.name}")
 
 
-def _fleet(c: FleetContext, inventory: str | None, network: str | None, names: Sequence[str]) -> Fleet:
-    """The fleet with the new hosts, even if -H names only the others."""
-    chosen = c.host_names and [*c.host_names, *(name for name in names if name not in c.host_names)]
-    return fleet.fleet(chosen, inventory, may_be_lab=not c.own_ssh_config, network=network)
+def _without(wanted: Fleet, host: Host) -> Fleet:
+    """The other hosts. Raises `UsageError` if there are none."""
+    if others := tuple(other for other in wanted.hosts if other != host):
+        return replace(wanted, hosts=others)
+    raise UsageError(
+        f"{host.name} is the only host here: the task needs another one", hint="name all hosts of the overlay"
+    )
 
 
 def _check_address(address: str, *, dead: bool) -> None:
@@ -233,47 +199,13 @@ def _check_address(address: str, *, dead: bool) -> None:
         raise UsageError("--address is for a dead host", hint="add --dead if the host is gone for good")
 
 
-def _refuse_none(rest: Fleet, host: Host) -> None:
-    if not rest.hosts:
-        raise UsageError(
-            f"{host.name} is the only host here: the task needs another one",
-            hint="name all hosts of the overlay",
-        )
-
-
-def _refuse_alive(c: FleetContext, wanted: Fleet, host: Host) -> None:
-    """Refuse if we can still log in to the host: it can be cleaned up, and if we only forgot it, everything
-    would stay on it."""
-    if answers(c, replace(wanted, hosts=(host,))):
-        raise Refused(
-            "the host is not dead: it answers by ssh",
-            host=host.name,
-            hint=f"`fab remove-host {host.name}` removes it properly",
-        )
-
-
 def _question(name: str, plan: Plan, *, dead: bool) -> str:
     parts = [f"This removes {name} from the overlay."]
     if dead:
         parts = [f"Continue only if the old machine {name} does not come back."]
-    off = [f"{s.container} ({s.network_name})" for s in plan.steps if isinstance(s, LeaveNetwork)]
-    if off:
+    if off := [f"{s.container} ({s.network_name})" for s in plan.steps if isinstance(s, LeaveNetwork)]:
         parts.append(f"These containers are disconnected: {', '.join(off)}.")
-    if stops := _stops(plan):
-        parts += [f"These stop for a moment: {stops}.", *told_of_deleted(plan)]
-    return " ".join(parts)
-
-
-def _stops(plan: Plan) -> str:
-    return ", ".join(
-        word
-        for s in plan.steps
-        if isinstance(s, RestartEngine)
-        for word in (
-            f"the engine of {s.host}",
-            *(f"{name} on {s.host}" for name in s.stops if name not in s.deletes),
-        )
-    )
+    return " ".join([*parts, text.interruptions(plan)]).strip()
 
 
 def _to_remove(file: Path | None, known: Host | None) -> str:

@@ -10,6 +10,7 @@ from pathlib import Path
 from overweave.cli.report import given_inventory, terminal
 from overweave.core.errors import UsageError
 from overweave.core.files import write_atomically
+from overweave.core.wording import counted
 from overweave.inventory.schema import schema
 
 from . import fleet, output_files
@@ -44,7 +45,8 @@ def init(
 
     Example: fab init -H host1,host2
     """
-    from overweave.cli.report import inventory as inventory_text
+    # Imported late: the other tasks here contact no host.
+    from overweave.cli.report import new_inventory
     from overweave.overlay.gather import gather_facts
 
     shown = dry_run or to == output_files.STDOUT
@@ -62,7 +64,7 @@ def init(
                 hint="that one is whole already; or name its hosts by their addresses with -H, without it",
             )
         facts = gather_facts(session)
-        content = inventory_text.inventory(wanted, session.fleet, facts)
+        content = new_inventory.inventory(wanted, session.fleet, facts)
     if shown:
         sys.stdout.write(content)
         return
@@ -70,17 +72,14 @@ def init(
         write_atomically(path, content)
     except OSError as e:
         raise UsageError(f"{path}: {e.strerror}", hint="name a file that can be written") from e
-    count = len(wanted.hosts)
-    terminal.console().print(
-        f"{path}: {count} host{'s' * (count > 1)}; check them with `fab preflight --inventory {path}`"
-    )
+    hosts = counted(len(wanted.hosts), "host")
+    terminal.console().print(f"{path}: {hosts}; check them with `fab preflight --inventory {path}`")
 
 
 @cluster_task(
-    name="show-inventory",
     section=Section.INVENTORY,
     help={"json": "write what was read as JSON to this file; - for stdout"},
-    only_looks=True,
+    read_only=True,
 )
 def show_inventory(c: FleetContext, inventory: str | None = None, json: str | None = None) -> None:
     """
@@ -93,14 +92,10 @@ def show_inventory(c: FleetContext, inventory: str | None = None, json: str | No
     """
     read = fleet.read(c.host_names, inventory, may_be_lab=not c.own_ssh_config)
     chosen = read.choose(c.host_names)
-    show(
-        given_inventory.given_text(read, chosen),
-        given_inventory.given_data(read, chosen),
-        json,
-    )
+    show(given_inventory.given_text(read, chosen), given_inventory.given_data(read, chosen), json)
 
 
-@cluster_task(name="inventory-schema", section=Section.INVENTORY, only_looks=True)
+@cluster_task(section=Section.INVENTORY, read_only=True)
 def inventory_schema(c: FleetContext) -> None:
     """
     Print the inventory's JSON Schema, for editors.

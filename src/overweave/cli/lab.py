@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable
+from functools import partial
 from ipaddress import IPv4Address
 from pathlib import Path
 
@@ -67,27 +68,20 @@ def up(
 
     Example: fab lab.up --hosts 3
     """
-    progress = Progress()
+    progress = partial(Progress(), "")
     engines = [version.strip() for words in engine or () for version in words.split(",")]
-    lab = Lab.up(
-        name,
-        hosts or None,
-        subnet,
-        engines,
-        progress=lambda what: progress("", what),
-        behind_nat=behind_nat or None,
-    )
+    lab = Lab.up(name, hosts or None, subnet, engines, progress=progress, behind_nat=behind_nat or None)
     path = inventory_path(name)
     path.parent.mkdir(exist_ok=True)
     lab.write_inventory(path)
-    progress("", f"{len(lab.hosts)} hosts are up; their inventory is {path}")
+    progress(f"{len(lab.hosts)} hosts are up; their inventory is {path}")
     host_list = ",".join(host.name for host in lab.hosts[:3])
     if name != "lab":
         terminal.console().print(f"to use this lab: export OVERWEAVE_INVENTORY={path}")
     terminal.console().print(f"next: fab deploy-overlay -H {host_list}")
 
 
-@cluster_task(name="list", only_looks=True)
+@cluster_task(name="list", read_only=True)
 def list_(c: FleetContext) -> None:
     """
     Show all labs and their hosts.
@@ -108,7 +102,7 @@ def list_(c: FleetContext) -> None:
     terminal.console().print(table)
 
 
-@cluster_task(name="run", help=CHOSEN | {"host": "of the lab"}, positional=["host"])
+@cluster_task(name="run", help=CHOSEN | {"host": "of the lab"})
 def run_(c: FleetContext, host: str, name: str = "") -> None:
     """
     Run a command as root on a lab host.
@@ -133,13 +127,11 @@ def down(c: FleetContext, name: str = "lab") -> None:
 
     Example: fab lab.down
     """
-    progress = Progress()
-    Lab.load(name).down(lambda what: progress("", what))
+    Lab.load(name).down(partial(Progress(), ""))
     inventory_path(name).unlink(missing_ok=True)
 
 
 @cluster_task(
-    positional=["suite"],
     help={
         "suite": f"of Debian: {', '.join(BOXES)}",
         "mirror": "address of a mirror of Debian, of which the box has the suite without its updates",
@@ -155,9 +147,9 @@ def box(c: FleetContext, suite: str, mirror: str = "") -> None:
 
     Example: fab lab.box bullseye
     """
-    progress = Progress()
-    box_image, new = ensure(suite, lambda what: progress("", what), mirror)
-    progress("", f"adding {box_image.name} {box_image.version} to the boxes of Vagrant")
+    progress = partial(Progress(), "")
+    box_image, new = ensure(suite, progress, mirror)
+    progress(f"adding {box_image.name} {box_image.version} to the boxes of Vagrant")
     added = add_box(box_image.name, box_image.version, box_image.catalog)
     console = terminal.console()
     if not (new or added):
@@ -187,7 +179,6 @@ def _read_address(text: str, lab: Lab) -> str:
 
 
 @cluster_task(
-    name="fault",
     help=CHOSEN
     | {
         "host": "of the lab",
@@ -202,7 +193,6 @@ def _read_address(text: str, lab: Lab) -> str:
         "mtu": "of the host's eth0, in bytes",
         "clear": "undo drops, cuts, loss, delay and MTU",
     },
-    positional=["host"],
 )
 def fault(
     c: FleetContext,

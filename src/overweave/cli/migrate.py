@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from overweave.cli.report import text
+from overweave.cli.report import migrate_data, migrate_text, text
 from overweave.core.errors import UsageError
 from overweave.core.model import CONSUL, SWARM
+from overweave.hosts.migrate.run import carry_out, finish_migration, make_finish, make_migration
+from overweave.hosts.migrate.turn import Turn
 from overweave.overlay.session import Session
 
 from .executor import FleetContext, Section, cluster_task
-from .options import LOCKED_HOSTS, OptionGroup
+from .options import CHANGING_NETWORK, Options, of_runbook
 from .overlay import end_with
-from .runner import start
-from .session import Progress, confirm, open_session, show
+from .runner import Run, start
+from .session import Progress
 
 DONE = {
     SWARM: "all hosts are in the swarm, and the store still exists: `fab migrate --finish` removes it, "
@@ -25,7 +29,6 @@ ENDED = "the store is removed; if the inventory says `backend: consul`, change i
 
 
 @cluster_task(
-    name="migrate",
     section=Section.SWARM,
     help={
         "to": "swarm, or consul to roll back, which is possible until --finish",
@@ -34,16 +37,7 @@ ENDED = "the store is removed; if the inventory says `backend: consul`, change i
         "dry-run": "print what would be done, host by host, and end",
     },
 )
-def migrate(
-    c: FleetContext,
-    to: str = "",
-    finish: bool = False,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    network: str | None = None,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: str | None = None,
-) -> None:
+def migrate(c: FleetContext, to: str = "", finish: bool = False, options: Options = CHANGING_NETWORK) -> None:
     """
     Move a fleet from Consul to a swarm, in place.
 
@@ -62,85 +56,65 @@ def migrate(
             f"--to {to}: there is no such move" if to and not finish else "say either --to or --finish",
             hint=f"use --to {SWARM}, or --to {CONSUL} to roll back, or --finish",
         )
-    with start(c, "migrate", hosts, dry_run, yes, json, network=network) as run:
+    with start(c, options) as run:
         if finish:
-            take_away(run.session, run.progress, json, dry_run=dry_run, yes=yes)
+            _remove_store(run)
         else:
-            move(run.session, to, run.progress, json, dry_run=dry_run, yes=yes)
+            _move(run, to)
 
 
-def move(
-    session: Session,
-    to: str,
-    progress: Progress,
-    json: str | None = None,
-    *,
-    dry_run: bool = False,
-    yes: bool = False,
-) -> None:
+def _move(run: Run, to: str) -> None:
     """Show the turns, ask, and apply them. Raises `Exit` if a proof is red."""
-    from overweave.cli.report import migrate_data, migrate_text
-    from overweave.hosts.migrate.run import carry_out, make_migration
-    from overweave.hosts.migrate.turn import Turn
-
-    migration = make_migration(session, to)
-    shown = migrate_text.turns(migration.findings, migration.turns, session.fleet.names)
-    if dry_run:
-        show(shown, migrate_data.planned(to, migration.findings, migration.turns), json)
+    migration = make_migration(run.session, to)
+    shown = migrate_text.turns(migration.findings, migration.turns, run.session.fleet.names)
+    if run.options.dry_run:
+        run.show(shown, migrate_data.planned(to, migration.findings, migration.turns))
         return
-    text.console(stderr=json == "-").print(shown)
-    if stops := [f"{name} on {turn.host}" for turn in migration.turns for name in turn.stops]:
-        confirm(f"These containers stop, when their host's turn comes: {', '.join(stops)}.", yes=yes)
+    stops = ", ".join(f"{name} on {turn.host}" for turn in migration.turns for name in turn.stops)
+    run.ask(shown, stops and f"These containers stop, when their host's turn comes: {stops}.")
     hosts = [turn.host for turn in migration.turns if turn.host]
 
     def before(turn: Turn) -> None:
         if turn.host in hosts:
-            progress(turn.host, f"moving this host: {hosts.index(turn.host) + 1} of {len(hosts)}")
+            run.progress(turn.host, f"moving this host: {hosts.index(turn.host) + 1} of {len(hosts)}")
 
-    matrix = carry_out(session, migration, before)
+    matrix = carry_out(run.session, migration, before)
     parts: list[RenderableType] = [text.proof(matrix)] if matrix else []
     if migration.turns:
         parts.append(Text(DONE[to]))
-    show(Group(*parts), migrate_data.moved(to, migration.turns, matrix, progress.seconds), json)
+    run.show(Group(*parts), migrate_data.moved(to, migration.turns, matrix, run.progress.seconds))
     if matrix is not None:
-        end_with(matrix, progress)
+        end_with(matrix, run.progress)
 
 
-def take_away(
-    session: Session,
-    progress: Progress,
-    json: str | None = None,
-    *,
-    dry_run: bool = False,
-    yes: bool = False,
-) -> None:
+def _remove_store(run: Run) -> None:
     """Show the plan, ask, and remove the store. Raises `Exit` if the proof is red."""
-    from overweave.cli.report import migrate_data
-    from overweave.hosts.migrate.run import finish_migration, make_finish
+    plan = make_finish(run.session)
+    question = "This removes the store with all its data. The fleet can't go back to it."
+    if run.approves(plan, question, run.text_of(plan), migrate_data.ended(plan, None, run.progress.seconds)):
+        matrix = finish_migration(run.session, plan)
+        values = migrate_data.ended(plan, matrix, run.progress.seconds)
+        run.show(Group(text.proof(matrix), Text(ENDED)), values)
+        end_with(matrix, run.progress)
 
-    plan = make_finish(session)
-    shown = text.plan(plan, session.fleet.names)
-    if dry_run or not plan:
-        show(shown, migrate_data.ended(plan, None, progress.seconds), json)
-        return
-    text.console(stderr=json == "-").print(shown)
-    confirm("This removes the store with all its data. The fleet can't go back to it.", yes=yes)
-    matrix = finish_migration(session, plan)
-    report = Group(text.proof(matrix), Text(ENDED))
-    show(report, migrate_data.ended(plan, matrix, progress.seconds), json)
-    end_with(matrix, progress)
+
+def move(session: Session, to: str, progress: Progress, json: str | None = None, **options: Any) -> None:
+    """For runbooks of 0.1.0, which have a session of their own."""
+    _move(Run(session, progress, Options(json=json, **options)), to)
+
+
+def take_away(session: Session, progress: Progress, json: str | None = None, **options: Any) -> None:
+    """For runbooks of 0.1.0, too."""
+    _remove_store(Run(session, progress, Options(json=json, **options)))
 
 
 def leave_store(
     c: FleetContext, inventory: str | None = None, *, yes: bool = False, dry_run: bool = False
 ) -> None:
     """Move all hosts to a swarm, and then remove the store. Raises `Exit` if a proof is red."""
-    progress = Progress()
-    with open_session(
-        c, inventory, progress=progress, task="leave-cluster-store", only_looks=dry_run
-    ) as session:
-        move(session, SWARM, progress, dry_run=dry_run, yes=yes)
+    with start(c, of_runbook("leave-cluster-store", inventory, yes, dry_run)) as run:
+        _move(run, SWARM)
         if dry_run:
-            text.console().print("then the store goes, with all that it holds")
-            return
-        take_away(session, progress, yes=yes)
+            run.print("then the store goes, with all that it holds")
+        else:
+            _remove_store(run)

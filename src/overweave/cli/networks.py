@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from invoke.exceptions import Exit
+from rich.console import Group
 
+from overweave.cli.report import text
 from overweave.networks.declared.plan import Reconciliation
 from overweave.remote.steps import LeaveNetwork, RemoveNetwork
 
 from . import output_files
 from .executor import FleetContext, Section, cluster_task
-from .options import HOSTS, LOCKED_HOSTS, NOT_PROVEN, OptionGroup
-from .session import Progress, confirm, open_session, show, write
+from .options import CHANGING, READING, Options, exit_unless
+from .runner import start
 
 NOTHING = "nothing to do: all listed networks are as wanted"
 
 
 @cluster_task(
-    name="apply-networks",
     section=Section.CHANGE,
     help={
         "yes": "don't ask before networks are removed and containers disconnected",
@@ -24,14 +24,7 @@ NOTHING = "nothing to do: all listed networks are as wanted"
         "replace": "replace networks that differ; their listed containers are disconnected for a moment",
     },
 )
-def apply_networks(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    replace: bool = False,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: str | None = None,
-) -> None:
+def apply_networks(c: FleetContext, options: Options = CHANGING, replace: bool = False) -> None:
     """
     Make the networks that the inventory lists.
 
@@ -41,61 +34,41 @@ def apply_networks(
 
     Example: fab apply-networks --inventory fleet.yml
     """
-    # Here, and not above: every other command would wait for these imports at its start.
-    from overweave.cli.report import declared_networks_data, declared_networks_text, text
-    from overweave.networks.declared import run
+    # Imported late: each of the two tasks would wait for the modules of the other.
+    from overweave.cli.report import declared_networks_data, declared_networks_text
+    from overweave.networks.declared.run import apply_networks, decide, gather
 
-    files = output_files.wanted(json=json)
-    progress = Progress()
-    with open_session(c, **hosts, progress=progress, task="apply-networks", only_looks=dry_run) as session:
-        names = session.fleet.names
-        if dry_run:
-            reconciliation, _ = run.decide(session, run.gather(session), replaces=replace)
-            show(
-                declared_networks_text.decided(reconciliation, names),
-                declared_networks_data.decided(reconciliation),
-                json,
-            )
+    with start(c, options) as run:
+        names = run.session.fleet.names
+        if options.dry_run:
+            decided, _ = decide(run.session, gather(run.session), replaces=replace)
+            run.show(declared_networks_text.decided(decided, names), declared_networks_data.decided(decided))
             return
 
-        def ask(reconciliation: Reconciliation) -> None:
-            console = text.console(stderr=files.on_stdout)
-            if reconciliation.plan:
-                console.print(declared_networks_text.decided(reconciliation, names))
-            else:
-                console.print(*declared_networks_text.waiting(reconciliation), NOTHING, sep="\n")
-            if losses := _what_ends(reconciliation):
-                confirm(losses, yes=yes)
+        def ask(decided: Reconciliation) -> None:
+            nothing = Group(*declared_networks_text.waiting(decided), NOTHING)
+            run.ask(
+                declared_networks_text.decided(decided, names) if decided.plan else nothing, _losses(decided)
+            )
 
-        outcome = run.apply_networks(session, replaces=replace, before=ask)
+        outcome = apply_networks(run.session, replaces=replace, before=ask)
         for matrix in outcome.proofs.values():
-            text.console(stderr=files.on_stdout).print(text.proof(matrix))
-        if json:
-            write(declared_networks_data.applied(outcome.first, outcome.proofs), json)
+            run.print(text.proof(matrix))
+        output_files.write_json(declared_networks_data.applied(outcome.first, outcome.proofs), options.json)
         if not outcome.green:
-            progress("", "NOT proven")
-            raise Exit(code=NOT_PROVEN)
-        if not outcome.proofs:
-            progress("", "nothing was tested now; `fab validate-overlay --network NAME` tests a network")
+            run.progress("", "NOT proven")
+        elif not outcome.proofs:
+            run.progress("", "nothing was tested now; `fab validate-overlay --network NAME` tests a network")
+        exit_unless(outcome.green)
 
 
-def _what_ends(reconciliation: Reconciliation) -> str:
+def _losses(reconciliation: Reconciliation) -> str:
     """Says which networks are removed, and which containers are disconnected; "" for none."""
-    gone = [f"{s.name} on {s.host}" for s in reconciliation.plan.steps if isinstance(s, RemoveNetwork)]
-    off = [
-        f"{s.container} from {s.network_name}"
-        for s in reconciliation.plan.steps
-        if isinstance(s, LeaveNetwork)
-    ]
-    parts = [
-        *([f"These networks are removed: {', '.join(gone)}."] if gone else []),
-        *([f"These containers are disconnected: {', '.join(off)}."] if off else []),
-    ]
-    return " ".join(parts)
-
-
-INCOMPLETE = 1
-"""Exit code if a host did not report everything."""
+    steps = reconciliation.plan.steps
+    gone = [f"{s.name} on {s.host}" for s in steps if isinstance(s, RemoveNetwork)]
+    off = [f"{s.container} from {s.network_name}" for s in steps if isinstance(s, LeaveNetwork)]
+    losses = {"These networks are removed": gone, "These containers are disconnected": off}
+    return " ".join(f"{what}: {', '.join(names)}." for what, names in losses.items() if names)
 
 
 @cluster_task(
@@ -105,15 +78,9 @@ INCOMPLETE = 1
         "network": "show only this network: its name, or the beginning of its id",
         "tree": "show how each host has them: bridges, endpoints, veth pairs, sandboxes",
     },
-    only_looks=True,
+    read_only=True,
 )
-def networks(
-    c: FleetContext,
-    hosts: OptionGroup = HOSTS,
-    network: str = "",
-    tree: bool = False,
-    json: str | None = None,
-) -> None:
+def networks(c: FleetContext, options: Options = READING, network: str = "", tree: bool = False) -> None:
     """
     List the networks of all hosts in one table.
 
@@ -123,20 +90,10 @@ def networks(
 
     Example: fab networks -H host1,host2 --tree
     """
-    # Here, and not above: every other command would wait for these imports at its start.
     from overweave.cli.report import networks_data, networks_text
     from overweave.networks import overview
 
-    files = output_files.wanted(json=json)
-    with open_session(c, **hosts, goes_on=True) as session:
-        listing = session.look(
-            lambda: overview.list_networks(session, network=network, devices=tree or bool(files.files))
-        )
-        show(
-            networks_text.networks(listing, tree=tree),
-            networks_data.networks(listing),
-            json,
-            session.not_asked,
-        )
-        if not listing.complete:
-            raise Exit(code=INCOMPLETE)
+    with start(c, options, skip_unreachable=True) as run:
+        listing = run.gather(overview.list_networks, network=network, devices=tree or bool(options.json))
+        run.show(networks_text.networks(listing, tree=tree), networks_data.networks(listing))
+        exit_unless(listing.complete)

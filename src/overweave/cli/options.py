@@ -1,45 +1,15 @@
-"""Options that many tasks share. Each has its help here, and those that belong together are a group."""
+"""Options that many tasks share: their values, their groups and their help."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Any
+from dataclasses import dataclass, replace
+
+from invoke.exceptions import Exit
 
 from overweave.overlay.proof.choice import NAMES, PATIENCE
 
 NOT_PROVEN = 1
-"""Exit code if the work was done and the proof is red."""
-
-
-class OptionGroup(Mapping[str, Any]):
-    """Several options with their values. If a parameter has a group as its default, the task gets all options
-    of the group. The task passes them on with ``**``."""
-
-    def __init__(self, **values: Any) -> None:
-        self._values = values
-
-    def __getitem__(self, option: str) -> Any:
-        return self._values[option]
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._values)
-
-    def __len__(self) -> int:
-        return len(self._values)
-
-    def replace(self, **values: Any) -> OptionGroup:
-        return OptionGroup(**{**self, **values})
-
-    def without(self, option: str) -> OptionGroup:
-        return OptionGroup(**{name: value for name, value in self.items() if name != option})
-
-
-HOSTS = OptionGroup(inventory=None, accept_new_host_keys=False)
-"""For `open_session`: the hosts, and how ssh connects to them."""
-LOCKED_HOSTS = OptionGroup(**HOSTS, wait_lock=0.0)
-"""The same for tasks that lock the hosts."""
-WANTED_NETWORK = OptionGroup(network=None, subnet=None, mtu=0, backend="", encrypt=False)
-"""For `open_session`: settings that replace those of the inventory."""
+"""Exit code if the work was done, and its result is a failure."""
 PROOF = {
     "json": "write the result as JSON to this file; - for stdout",
     "junit": "write the proof as JUnit's XML to this file, for CI; - for stdout",
@@ -47,8 +17,6 @@ PROOF = {
     "- for stdout",
     "html": "write the proof as a page to this file, for a browser; - for stdout",
 }
-PROOF_FILES = OptionGroup(**dict.fromkeys(PROOF))
-"""For `output_files.wanted`."""
 
 INVENTORY = {
     "inventory": (
@@ -83,3 +51,56 @@ HELP = {
     "new-containers": "test between new containers, not those that Overweave keeps on the network",
 }
 """The help of options with these names, for tasks that have no other."""
+
+
+@dataclass(frozen=True)
+class Options:
+    """If a task's parameter ``options`` has one of the groups below as its default, the task offers the
+    group's ``names`` as options, and gets their values here. ``task`` is its name."""
+
+    names: tuple[str, ...] = ()
+    task: str = ""
+    inventory: str | None = None
+    accept_new_host_keys: bool = False
+    wait_lock: float = 0.0
+    network: str | None = None
+    subnet: str | None = None
+    mtu: int = 0
+    backend: str = ""
+    encrypt: bool = False
+    replace_network: bool = False
+    dry_run: bool = False
+    yes: bool = False
+    json: str | None = None
+    junit: str | None = None
+    prometheus: str | None = None
+    html: str | None = None
+    svg: str | None = None
+
+    def plus(self, *names: str) -> Options:
+        return Options(tuple(dict.fromkeys(self.names + names)))
+
+    @property
+    def files(self) -> dict[str, str]:
+        """The files for reports, by option."""
+        return {name: file for name in (*PROOF, "svg") if (file := getattr(self, name))}
+
+
+HOSTS = Options(("inventory", "accept_new_host_keys"))
+READING = HOSTS.plus("json")
+CHECKING = READING.plus("wait_lock")
+"""A task that has ``--wait-lock`` locks the hosts."""
+ROTATING = CHECKING.plus("dry_run")
+"""For a change that disturbs nothing, and so needs no confirmation."""
+CHANGING = ROTATING.plus("yes")
+CHECKING_NETWORK, CHANGING_NETWORK = CHECKING.plus("network"), CHANGING.plus("network")
+
+
+def of_runbook(task: str, inventory: str | None, yes: bool, dry_run: bool = False) -> Options:
+    """The options of a runbook's step that changes hosts, and is no task."""
+    return replace(CHANGING, task=task, inventory=inventory, yes=yes, dry_run=dry_run)
+
+
+def exit_unless(passed: object) -> None:
+    if not passed:
+        raise Exit(code=NOT_PROVEN)

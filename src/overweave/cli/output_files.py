@@ -94,8 +94,7 @@ class Reports:
             terminal.console().print(Text(note))
         if pending := PENDING.get():
             pending.note = note
-        if target := self.files.get("json"):
-            write("json", target, as_json(report_data))
+        write_json(report_data, self.files.get("json"))
 
 
 def wanted(**files: str | None) -> Reports:
@@ -127,6 +126,12 @@ def refuse_without_proof(reports: Reports, option: str) -> None:
 
 def as_json(report_data: Mapping[str, Any]) -> str:
     return json.dumps(report_data, indent=2) + "\n"
+
+
+def write_json(report_data: Mapping[str, Any], target: str | None) -> None:
+    """Write the file of ``--json``, if there is one."""
+    if target:
+        write("json", target, as_json(report_data))
 
 
 def write(option: str, target: str, words: str) -> None:

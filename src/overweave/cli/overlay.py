@@ -1,4 +1,4 @@
-"""Tasks that make, prove and remove an overlay. A task's docstring is its help."""
+"""Tasks that deploy and prove an overlay. A task's docstring is its help."""
 
 from __future__ import annotations
 
@@ -22,12 +22,16 @@ from overweave.remote.steps import Plan, RemoveNetwork
 
 from . import fleet, output_files
 from .executor import FleetContext, Section, cluster_task
-from .options import LOCKED_HOSTS, NOT_PROVEN, PROOF_FILES, WANTED_NETWORK, OptionGroup
-from .session import Progress, confirm, open_session, show, write
+from .options import CHECKING_NETWORK, PROOF, Options, exit_unless, of_runbook
+from .runner import Run, start
+from .session import Progress, confirm, show
+
+PLANNING = CHECKING_NETWORK.plus("subnet", "mtu", "backend", "encrypt", "replace_network")
+DEPLOYING = PLANNING.plus("dry_run", "yes", *PROOF)
+VALIDATING = CHECKING_NETWORK.plus(*PROOF)
 
 
 @cluster_task(
-    name="deploy-overlay",
     section=Section.START,
     featured=2,
     help={
@@ -36,15 +40,7 @@ from .session import Progress, confirm, open_session, show, write
     },
 )
 def deploy_overlay(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    wanted: OptionGroup = WANTED_NETWORK,
-    replace_network: bool = False,
-    batch: str = "",
-    dry_run: bool = False,
-    yes: bool = False,
-    proof_files: OptionGroup = PROOF_FILES,
-    timeline: str | None = None,
+    c: FleetContext, options: Options = DEPLOYING, batch: str = "", timeline: str | None = None
 ) -> None:
     """
     Make one proven overlay network across all hosts.
@@ -56,49 +52,50 @@ def deploy_overlay(
     Example: fab deploy-overlay -H host1,host2
     """
     batches = fleet.batch(batch)
-    files = output_files.wanted(**proof_files)
     if timeline == output_files.STDOUT:
         raise UsageError("--timeline can't go to standard output", hint="name a file, as in deploy.svg")
-    if dry_run:
+    files = output_files.Reports(options.files)
+    if options.dry_run:
         output_files.refuse_without_proof(files, "dry-run")
     progress = Progress()
-    with (
-        progress.drawn("deploy-overlay", timeline),
-        open_session(
-            c, **hosts, progress=progress, task="deploy-overlay", only_looks=dry_run, **wanted
-        ) as session,
-    ):
-        if dry_run:
-            show_plan(session, proof_files["json"], replace_network=replace_network, batch=batches)
+    with progress.drawn(options.task, timeline), start(c, options, progress) as run:
+        session = run.session
+        if options.dry_run:
+            show_deployment(run, batches)
             return
-
-        deployment = deploy.deploy(
-            session,
-            replace_network=replace_network,
-            batch=batches,
-            before=asking(session, yes=yes, stderr=files.on_stdout),
-        )
-        if deployment.done.islands and deployment.matrix and deployment.matrix.green:
-            progress("", f"{len(deployment.done.islands)} gossip islands were healed, without a restart")
-        if deployment.matrix is None and files.need_proof:
-            # Here, and not above: a run with nothing to do would wait for sixty modules.
+        ask = asking(session, yes=options.yes, stderr=files.on_stdout)
+        deployed = deploy.deploy(session, replace_network=options.replace_network, batch=batches, before=ask)
+        matrix = deployed.matrix
+        if deployed.done.islands and matrix and matrix.green:
+            progress("", f"{len(deployed.done.islands)} gossip islands were healed, without a restart")
+        if matrix is None and files.need_proof:
+            # Imported late: a run with nothing to do would wait for sixty modules.
             from overweave.overlay.changes import proven
 
-            deployment = replace(deployment, matrix=proven(session, deployment.facts))
-        if deployment.matrix is None:
+            matrix = proven(session, deployed.facts)
+        if matrix is None:
             note = "nothing to do: everything is as wanted, and proven since the engines last started"
-            report_data = {"version": data.VERSION, "kind": "deployment", "changed": False}
-            files.show_no_proof(note, report_data)
+            files.show_no_proof(note, {"version": data.VERSION, "kind": "deployment", "changed": False})
             return
-        conclude(
-            deployment.matrix,
-            files,
-            progress,
-            changed=bool(deployment.plan),
-            plan=data.plan(deployment.plan)["stages"],
-        )
+        conclude_change(run, deployed.plan, matrix)
         name = session.fleet.network.name
         progress("", f"next: start containers with `docker run --network {name} IMAGE`, on any of the hosts")
+
+
+def show_deployment(run: Run, batch: Batch, then: Plan | None = None) -> None:
+    """Show what a deployment would do, and ``then`` what follows it."""
+    replaces = run.options.replace_network
+    checked, facts = deploy.preflight(run.session, replace_network=replaces)
+    if not checked.passed:
+        output_files.write_json(data.preflight(checked), run.options.json)
+    plan = deploy.make_deployment(run.session, facts, replace_network=replaces, batch=batch, checked=checked)
+    plan = Plan(plan.stages + then.stages) if then else plan
+    run.show(run.text_of(plan), data.plan(plan) | {"findings": data.preflight(checked)["findings"]})
+
+
+def conclude_change(run: Run, plan: Plan, matrix: Matrix) -> None:
+    """Show the proof after a plan was applied. Raises `Exit` if it is red."""
+    conclude(matrix, run.files, run.progress, changed=bool(plan), plan=data.plan(plan)["stages"])
 
 
 def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], None]:
@@ -111,29 +108,6 @@ def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], Non
             confirm(question, yes=yes)
 
     return ask
-
-
-def show_plan(
-    session: Session,
-    json: str | None,
-    *,
-    replace_network: bool = False,
-    batch: Batch,
-    then: Plan | None = None,
-) -> None:
-    """Show what a deployment would do, and ``then`` what follows it."""
-    checked, facts = deploy.preflight(session, replace_network=replace_network)
-    if json and not checked.passed:
-        write(data.preflight(checked), json)
-    plan = deploy.make_deployment(
-        session, facts, replace_network=replace_network, batch=batch, checked=checked
-    )
-    plan = Plan(plan.stages + then.stages) if then else plan
-    show(
-        text.plan(plan, session.fleet.names),
-        data.plan(plan) | {"findings": data.preflight(checked)["findings"]},
-        json,
-    )
 
 
 def conclude(
@@ -159,18 +133,11 @@ def end_with(matrix: Matrix, progress: Progress, left_out: str = "") -> None:
         progress("", ", ".join(filter(None, (f"incomplete: {left_out}; the {others}", matrix.without))))
     else:
         progress("", "; ".join(filter(None, (matrix.summary, left_out))))
-    if matrix.failed:
-        raise Exit(code=NOT_PROVEN)
+    exit_unless(not matrix.failed)
 
 
-@cluster_task(section=Section.START, featured=1, only_looks=True)
-def preflight(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    wanted: OptionGroup = WANTED_NETWORK,
-    replace_network: bool = False,
-    json: str | None = None,
-) -> None:
+@cluster_task(section=Section.START, featured=1, read_only=True)
+def preflight(c: FleetContext, options: Options = PLANNING) -> None:
     """
     Find what would break a deployment.
 
@@ -180,30 +147,25 @@ def preflight(
 
     Example: fab preflight -H host1,host2
     """
-    progress = Progress()
-    with open_session(
-        c, **hosts, progress=progress, task="preflight", only_looks=True, **wanted, goes_on=True
-    ) as session:
-        result, _ = session.look(lambda: deploy.preflight(session, replace_network=replace_network))
-        missing = session.not_asked or NotAsked()
-        unanswered = silent(missing, session.fleet.control_plane)
+    with start(c, options, skip_unreachable=True) as run:
+        result, _ = run.gather(deploy.preflight, replace_network=options.replace_network)
+        missing = run.session.not_asked or NotAsked()
+        unanswered = silent(missing, run.session.fleet.control_plane)
         whole = replace(result, findings=tuple(folded((*unanswered, *result.findings))))
-        show(text.preflight(whole), data.preflight(whole) | not_asked.data(missing), json)
+        show(text.preflight(whole), data.preflight(whole) | not_asked.data(missing), options.json)
         if not result.passed:
             raise Exit(code=Refused.exit_code)
 
 
-@cluster_task(name="validate-overlay", section=Section.START, featured=3, only_looks=True)
+@cluster_task(section=Section.START, featured=3, read_only=True)
 def validate_overlay(
     c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    network: str | None = None,
+    options: Options = VALIDATING,
     check: str = "",
     exclude: str = "",
     timeout: float = PATIENCE,
     repeat: int = 1,
     new_containers: bool = False,
-    proof_files: OptionGroup = PROOF_FILES,
 ) -> None:
     """
     Test the overlay network between all hosts.
@@ -214,40 +176,22 @@ def validate_overlay(
 
     Example: fab validate-overlay -H host1,host2 --check 'dns|icmp' --repeat 5
     """
-    # Here, and not above: every other command would wait for these imports at its start.
+    # Imported late: a deployment with nothing to do would wait for them.
     from overweave.networks.declared import run
     from overweave.overlay.validate import validate
 
+    def prove(session: Session) -> Matrix:
+        if listed := run.of_wire(session.fleet):
+            return run.validate(session, listed, chosen)
+        return validate(session, chosen)
+
     chosen = choose(check, exclude, timeout=timeout, repeat=repeat, fresh=new_containers)
-    files = output_files.wanted(**proof_files)
-    progress = Progress()
-    with open_session(
-        c,
-        **hosts,
-        progress=progress,
-        task="validate-overlay",
-        only_looks=True,
-        network=network,
-        goes_on=True,
-    ) as session:
-
-        def prove() -> Matrix:
-            if listed := run.of_wire(session.fleet):
-                return run.validate(session, listed, chosen)
-            return validate(session, chosen)
-
-        conclude(session.look(prove), files, progress, session.not_asked)
+    with start(c, options, skip_unreachable=True) as task:
+        conclude(task.gather(prove), task.files, task.progress, task.session.not_asked)
 
 
-@cluster_task(name="plan-overlay", section=Section.INSPECT, featured=4, only_looks=True)
-def plan_overlay(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    wanted: OptionGroup = WANTED_NETWORK,
-    replace_network: bool = False,
-    batch: str = "",
-    json: str | None = None,
-) -> None:
+@cluster_task(section=Section.INSPECT, featured=4, read_only=True)
+def plan_overlay(c: FleetContext, options: Options = PLANNING, batch: str = "") -> None:
     """
     Show what deploy-overlay would change and restart.
 
@@ -256,8 +200,8 @@ def plan_overlay(
     Example: fab plan-overlay -H host1,host2
     """
     batches = fleet.batch(batch)
-    with open_session(c, **hosts, task="plan-overlay", only_looks=True, **wanted) as session:
-        show_plan(session, json, replace_network=replace_network, batch=batches)
+    with start(c, options) as run:
+        show_deployment(run, batches)
 
 
 def change_network(
@@ -271,21 +215,17 @@ def change_network(
 ) -> None:
     """Remove the overlay network, create it with another subnet or MTU, and prove it. Asks before it is
     removed."""
-    progress = Progress()
-    files = output_files.wanted()
-    with open_session(
-        c, inventory, progress=progress, task="change-network", network=network, subnet=subnet, mtu=mtu
-    ) as session:
-        wanted = session.fleet.network
+    options = replace(of_runbook("change-network", inventory, yes), network=network, subnet=subnet, mtu=mtu)
+    with start(c, options) as run:
+        wanted = run.session.fleet.network
 
         def before(plan: Plan) -> None:
-            asking(session, yes=yes, stderr=False)(plan)
+            asking(run.session, yes=yes, stderr=False)(plan)
             if any(isinstance(step, RemoveNetwork) for step in plan.steps):
                 confirm(f"Network {wanted.name} is removed and made again with {wanted.subnet}.", yes=yes)
 
-        deployment = deploy.deploy(session, replace_network=True, before=before)
-        if deployment.matrix is None:
-            text.console().print(f"nothing to do: network {wanted.name} is as wanted, and proven")
-            return
-        stages = data.plan(deployment.plan)["stages"]
-        conclude(deployment.matrix, files, progress, changed=bool(deployment.plan), plan=stages)
+        deployed = deploy.deploy(run.session, replace_network=True, before=before)
+        if deployed.matrix is None:
+            run.print(f"nothing to do: network {wanted.name} is as wanted, and proven")
+        else:
+            conclude_change(run, deployed.plan, deployed.matrix)

@@ -21,7 +21,7 @@ from overweave import __version__
 from overweave.core.errors import OverweaveError, UsageError
 from overweave.core.printable import lines
 
-from . import called_as, completion, habits, help, typos
+from . import cache_bytecode, called_as, completion, habits, help, typos
 from .collection import collect
 from .executor import FleetExecutor
 from .find_runbooks import Broken
@@ -95,6 +95,7 @@ class Program(Fab):  # type: ignore[misc]
     def parse_core(self, argv: list[str] | None) -> None:
         with self._explained():
             super().parse_core(argv)
+        cache_bytecode()
 
     def parse_tasks(self) -> None:
         self.core.command = _command(self.argv)

@@ -8,7 +8,7 @@ overlay is red. Options with the usual names (inventory, yes, dry_run, from_step
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from importlib import import_module
 from typing import TYPE_CHECKING
 
@@ -19,7 +19,7 @@ from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 
 from . import catalogue
 from .executor import FleetContext, cluster_task
-from .options import GONE, HELP
+from .options import CHECKING, GONE, HELP
 
 if TYPE_CHECKING:
     from .backends import backends
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from .migrate import leave_store, migrate
     from .networks import apply_networks, networks
     from .overlay import change_network, deploy_overlay, preflight, validate_overlay
-    from .replace_address import replace_address
     from .services import prove_services
     from .session import Progress, confirm, session
     from .status import audit, status, wait_for_engines
@@ -45,7 +44,14 @@ if TYPE_CHECKING:
         store_replace_server,
         store_upgrade,
     )
-    from .swarm import recover_swarm, rotate_join_tokens, rotate_unlock_key, swarm_unlock_key, unlock_swarm
+    from .swarm import (
+        recover_swarm,
+        replace_address,
+        rotate_join_tokens,
+        rotate_unlock_key,
+        swarm_unlock_key,
+        unlock_swarm,
+    )
     from .trace import trace
     from .tunnel import leave_tunnel, rotate_tunnel_keys
 
@@ -164,7 +170,7 @@ def follow(steps: Sequence[Step], begin: str = "", *, dry_run: bool = False) -> 
             continue
         line = f"step {number} of {len(steps)}, {step.name}: {step.does}"
         if dry_run:
-            terminal.console().print(line, highlight=False)
+            terminal.console().print(line)
             continue
         progress("", line)
         try:
@@ -191,17 +197,14 @@ def prove(
     from overweave.overlay import validate
 
     from .overlay import end_with
-    from .report import matrix as matrix_text
-    from .report import terminal
-    from .session import Progress, open_session
+    from .report import text
+    from .runner import start
 
-    progress = Progress()
-    with open_session(
-        c, inventory, progress=progress, task=c.task_name, only_looks=True, without=without
-    ) as session:
+    with start(c, replace(CHECKING, task=c.task_name, inventory=inventory), without=without) as run:
+        session, progress = run.session, run.progress
         if len(session.fleet.names) < 2:
             progress(session.fleet.names[0], "this is the only host, so there are no connections to test")
             return
         matrix = validate.validate(session, choice)
-        terminal.console().print(matrix_text.matrix(matrix, terminal.width()))
+        run.print(text.proof(matrix))
         end_with(matrix, progress, f"{without} left out on purpose" if without else "")

@@ -1,57 +1,71 @@
-"""What tasks that change hosts have in common: connect, lock, show the plan, ask, and report."""
+"""What tasks have in common: connect, lock, show the plan, ask, and report."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from rich.console import RenderableType
+from rich.console import Group, RenderableType
 
-from overweave.cli.report import data, text
+from overweave.cli.report import data, not_asked, terminal, text
+from overweave.core.findings import Finding
+from overweave.core.model import Fleet, Host
 from overweave.overlay.session import Session
 from overweave.remote.steps import Plan
 
-from . import output_files
+from . import fleet, output_files
 from .executor import FleetContext
-from .options import OptionGroup
-from .session import Progress, confirm, open_session, show
+from .options import Options
+from .session import Progress, confirm, open_session
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
 class Run:
-    """A task's session, with its options ``--dry-run``, ``--yes`` and ``--json``."""
+    """A task's session, with its options."""
 
     session: Session
     progress: Progress
-    dry_run: bool
-    yes: bool
-    json: str | None
-    task: str = ""
+    options: Options
 
     @property
     def files(self) -> output_files.Reports:
-        return output_files.Reports({"json": self.json} if self.json else {})
+        return output_files.Reports(self.options.files)
 
-    def text_of(self, plan: Plan) -> RenderableType:
-        return text.plan(plan, self.session.fleet.names)
+    def gather(self, work: Callable[Concatenate[Session, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Do read-only work in the session. If hosts stop answering, it is repeated without them."""
+        return self.session.look(lambda: work(self.session, *args, **kwargs))
+
+    def text_of(self, plan: Plan, findings: Iterable[Finding] = ()) -> RenderableType:
+        return Group(*text.findings(findings), text.plan(plan, self.session.fleet.names))
+
+    def print(self, shown: RenderableType) -> None:
+        """Print for people: on stderr if stdout has a report for a program."""
+        terminal.console(stderr=self.files.on_stdout).print(shown)
 
     def show(self, report: RenderableType, values: Mapping[str, Any]) -> None:
-        """The result of the task: for people, and for ``--json``."""
-        show(report, values, self.json)
+        """The result of the task, for people and for ``--json``, with the hosts that it skipped."""
+        if (missing := self.session.not_asked) is not None:
+            report, values = Group(report, *not_asked.lines(missing)), not_asked.added(values, missing)
+        if not self.files.on_stdout:
+            self.print(report)
+        output_files.write_json(values, self.options.json)
 
     def show_plan(self, plan: Plan) -> None:
         self.show(self.text_of(plan), data.plan(plan))
 
     def ask(self, shown: RenderableType, question: str = "") -> bool:
         """Print what is about to happen, and `confirm` it if there is a question."""
-        text.console(stderr=self.files.on_stdout).print(shown)
-        return bool(question) and confirm(question, yes=self.yes)
+        self.print(shown)
+        return bool(question) and confirm(question, yes=self.options.yes)
 
-    def approves(self, plan: Plan, question: str, shown: RenderableType, values: Mapping[str, Any]) -> bool:
+    def approves(self, plan: object, question: str, shown: RenderableType, values: Mapping[str, Any]) -> bool:
         """Whether to apply a plan. In a dry run, and if it is empty, the plan is the result of the task."""
-        if self.dry_run or not plan:
+        if self.options.dry_run or not plan:
             self.show(shown, values)
             return False
         self.ask(shown, question)
@@ -59,17 +73,30 @@ class Run:
 
 
 @contextlib.contextmanager
-def start(
-    c: FleetContext,
-    task: str,
-    hosts: OptionGroup,
-    dry_run: bool,
-    yes: bool = False,
-    json: str | None = None,
-    progress: Progress | None = None,
-    **more: Any,
-) -> Iterator[Run]:
-    """Connect to the hosts and lock them. ``more`` is for `open_session`."""
+def start(c: FleetContext, options: Options, progress: Progress | None = None, **more: Any) -> Iterator[Run]:
+    """Connect to the hosts, and lock them if the task has ``--wait-lock``. Only a task that has ``--dry-run``
+    may change them. ``more`` is for `open_session`."""
     progress = progress or Progress()
-    with open_session(c, **hosts, progress=progress, task=task, only_looks=dry_run, **more) as session:
-        yield Run(session, progress, dry_run, yes, json, task)
+    more.setdefault("read_only", options.dry_run or "dry_run" not in options.names)
+    with open_session(
+        c,
+        options.inventory,
+        accept_new_host_keys=options.accept_new_host_keys,
+        progress=progress,
+        task=options.task if "wait_lock" in options.names else "",
+        wait_lock=options.wait_lock,
+        network=options.network,
+        subnet=options.subnet,
+        mtu=options.mtu,
+        backend=options.backend,
+        encrypt=options.encrypt,
+        **more,
+    ) as session:
+        yield Run(session, progress, options)
+
+
+def host_of(c: FleetContext, options: Options, name: str) -> tuple[Fleet, Host | None]:
+    """The fleet of the command line, and its host with this name or address, if there is one."""
+    return fleet.with_host(
+        c.host_names, name, options.inventory, may_be_lab=not c.own_ssh_config, network=options.network
+    )

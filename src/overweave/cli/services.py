@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-from invoke.exceptions import Exit
-
+from overweave.backends.swarm.services import existing, large
+from overweave.backends.swarm.services.run import prove
+from overweave.cli.report import services_data, services_text
 from overweave.core.errors import UsageError
+from overweave.core.wording import comma_list
 
 from .executor import FleetContext, Section, cluster_task
-from .options import LOCKED_HOSTS, OptionGroup
-from .session import open_session, show
-
-RED = 1
-"""Exit code if a call fails, or was not made."""
+from .options import CHECKING_NETWORK, Options, exit_unless
+from .runner import start
 
 
 @cluster_task(
-    name="prove-services",
     section=Section.SWARM,
     help={
         "service": "test these services of yours, as in web,db",
@@ -26,9 +24,7 @@ RED = 1
 )
 def prove_services(
     c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    network: str | None = None,
-    json: str | None = None,
+    options: Options = CHECKING_NETWORK,
     service: str | None = None,
     all: bool = False,
     get: str | None = None,
@@ -47,29 +43,21 @@ def prove_services(
 
     Example: fab prove-services -H host1,host2
     """
-    # Here, and not above: every other command would wait for these imports at its start.
-    from overweave.backends.swarm.services import existing, large
-    from overweave.backends.swarm.services.run import prove
-    from overweave.cli.report import services_data, services_text
-
-    names = [name for word in (service or "").split(",") if (name := word.strip())]
+    names = comma_list(service or "")
     if service is not None and (all or not names):
         raise UsageError("--service needs names, and no --all", hint="use --service web,db or --all")
     yours = all or bool(names)
     if get is not None and not yours:
         raise UsageError("--get is for a service of yours", hint="name it with --service")
-    if network and yours:
+    if options.network and yours:
         raise UsageError("your services are tested on all of their networks", hint="leave --network out")
     page = None if get is None else large.parse_page(get)
-    with open_session(
-        c, **hosts, task="prove-services", only_looks=True, goes_on=True, network=network
-    ) as session:
+    with start(c, options, skip_unreachable=True) as run:
         if yours:
-            found = session.look(lambda: existing.prove(session, names, page))
-            show(services_text.existing(found), services_data.existing(found), json, session.not_asked)
+            found = run.gather(existing.prove, names, page)
+            run.show(services_text.existing(found), services_data.existing(found))
         else:
-            own = session.look(lambda: prove(session))
-            show(services_text.services(own), services_data.services(own), json, session.not_asked)
+            own = run.gather(prove)
+            run.show(services_text.services(own), services_data.services(own))
         proof = found if yours else own
-        if not (proof.green or (allow_unchecked and proof.passed and not proof.red)):
-            raise Exit(code=RED)
+        exit_unless(proof.green or (allow_unchecked and proof.passed and not proof.red))

@@ -8,18 +8,19 @@ import os
 import socket
 import sys
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from secrets import token_hex
 from typing import TYPE_CHECKING, Any
 
 import fabric
 from invoke.exceptions import Exit
-from rich.console import Group, RenderableType
+from rich.console import RenderableType
 
 from overweave import __version__
-from overweave.cli.report import not_asked, terminal
-from overweave.core.errors import ConnectionProblem, OverweaveError, UsageError
-from overweave.core.model import Fleet
-from overweave.core.not_asked import NotAsked, unanswered
+from overweave.cli.report import terminal
+from overweave.core.errors import ConnectionProblem, OverweaveError, Refused, UsageError
+from overweave.core.model import Fleet, Host
+from overweave.core.not_asked import unanswered
 from overweave.core.printable import lines
 from overweave.core.protocols import Record
 
@@ -49,50 +50,50 @@ def open_session(
     progress: Progress | None = None,
     task: str = "",
     wait_lock: float = 0,
-    only_looks: bool = False,
-    goes_on: bool = False,
+    read_only: bool = False,
+    skip_unreachable: bool = False,
     among: Fleet | None = None,
     **changes: Any,
 ) -> Iterator[Session]:
     """Connections to the hosts that the command line asks for.
 
     ``task`` is the name of a task that no other run may disturb: it locks the hosts. ``wait_lock`` is how
-    many seconds to wait for another run. ``only_looks``: the task changes nothing. ``goes_on``: the task
-    continues without hosts that don't answer, and ends with `NOT_ASKED`. ``among`` replaces the fleet of the
-    command line.
+    many seconds to wait for another run. With ``skip_unreachable``, the task continues without hosts that
+    don't answer, and ends with `NOT_ASKED`. ``among`` replaces the fleet of the command line.
     """
     from overweave.overlay.session import connect
     from overweave.remote.apply.ran import named_at_the_end
 
+    # Runbooks for earlier versions have other names for these two.
+    read_only = changes.pop("only_looks", read_only)
+    skip_unreachable = changes.pop("goes_on", skip_unreachable)
     progress = progress or Progress()
     wanted = fleet_of(c, inventory, progress, **changes) if among is None else among
     if pending := output_files.PENDING.get():
         pending.fleet = wanted
-    config: fabric.Config = c.config
     with contextlib.ExitStack() as stack:
         log = stack.enter_context(logged(c.task_name, progress))
         progress.also = log.note
-        shown = progress
 
         def record(entry: Record) -> None:
             log(entry)
-            shown.sent(entry)
+            progress.sent(entry)
 
         opened = stack.enter_context(
             connect(
                 wanted,
-                config,
+                c.config,
                 progress=progress,
                 accept_new_host_keys=accept_new_host_keys,
                 record=record,
-                goes_on=goes_on,
+                goes_on=skip_unreachable,
             )
         )
         stack.enter_context(named_at_the_end(opened.unstarted, progress))
         stack.enter_context(marked(opened))
         if task:
             run = this_run(task)
-            opened.look(lambda: stack.enter_context(opened.locked(run, wait_lock, changes=not only_looks)))
+            opened.look(lambda: stack.enter_context(opened.locked(run, wait_lock, changes=not read_only)))
         yield opened
 
 
@@ -131,19 +132,6 @@ def marked(opened: Session) -> Iterator[None]:
         raise Exit(code=NOT_ASKED)
 
 
-def answers(c: FleetContext, wanted: Fleet) -> bool:
-    """Whether we can log in to all hosts of a fleet by ssh."""
-    from overweave.overlay.session import connect
-
-    config: fabric.Config = c.config.clone()
-    config.timeouts.connect = min(config.timeouts.connect or ANSWER_SECONDS, ANSWER_SECONDS)
-    try:
-        with connect(wanted, config):
-            return True
-    except OverweaveError:
-        return False
-
-
 def this_run(task: str) -> Run:
     """Describes this run for the locks and audit logs on hosts."""
     from overweave.remote.audit import Run
@@ -157,34 +145,12 @@ def this_run(task: str) -> Run:
     )
 
 
-def show(
-    report: RenderableType,
-    data: Mapping[str, Any],
-    json_file: str | None,
-    missing: NotAsked | None = None,
-    *,
-    on_stdout: bool = False,
-) -> None:
-    """Print the report, and write the data to the file of ``--json``. For ``-``, write the data to stdout and
-    print no report. ``missing`` are hosts that did not answer; ``on_stdout``: stdout is taken by another
-    file.
-
-    Raises `UsageError` if the file can't be written.
-    """
-    if missing is not None:
-        report, data = Group(report, *not_asked.lines(missing)), {**data, **not_asked.data(missing)}
-    if missing:
-        # What the other hosts say is no verdict on the fleet.
-        data = {**data, **{verdict: False for verdict in ("green", "healthy") if verdict in data}}
-    if json_file != "-" and not on_stdout:
+def show(report: RenderableType, data: Mapping[str, Any], json_file: str | None) -> None:
+    """Print the report, and write the data to the file of ``--json``. For ``-``, the data take the report's
+    place on stdout. Raises `UsageError` if the file can't be written."""
+    if json_file != output_files.STDOUT:
         terminal.console().print(report)
-    if json_file:
-        write(data, json_file)
-
-
-def write(data: Mapping[str, Any], json_file: str) -> None:
-    """Write the data alone. Raises `UsageError` if the file can't be written."""
-    output_files.write("json", json_file, output_files.as_json(data))
+    output_files.write_json(data, json_file)
 
 
 def confirm(question: str, *, yes: bool, otherwise: str = "nothing was changed") -> bool:
@@ -211,3 +177,19 @@ def confirmed(question: str) -> bool:
     except EOFError:
         sys.stderr.write("\n")
         return False
+
+
+def refuse_alive(c: FleetContext, wanted: Fleet, host: Host, progress: Progress, *, hint: str) -> None:
+    """Raises `Refused` if we can log in to a host that is said to be dead: it can be cleaned up, and if we
+    only forgot it, everything would stay on it."""
+    from overweave.overlay.session import connect
+
+    progress(host.name, "checking whether it answers over ssh")
+    config: fabric.Config = c.config.clone()
+    config.timeouts.connect = min(config.timeouts.connect or ANSWER_SECONDS, ANSWER_SECONDS)
+    try:
+        with connect(replace(wanted, hosts=(host,)), config):
+            pass
+    except OverweaveError:
+        return
+    raise Refused("the host is not dead: it answers by ssh", host=host.name, hint=hint)

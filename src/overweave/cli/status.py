@@ -5,7 +5,6 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 
-from invoke.exceptions import Exit
 from rich.console import Group
 
 from overweave.backends.cluster_store.gather import gather_for_consul
@@ -14,23 +13,18 @@ from overweave.core.errors import Refused
 from overweave.core.not_asked import NotAsked
 from overweave.core.parallel import each
 from overweave.overlay.gather import await_engines, gather_facts
+from overweave.overlay.session import Session
 from overweave.overlay.status import summarize
 from overweave.remote.facts import audit_log
 
 from .executor import FleetContext, Section, cluster_task
-from .options import HOSTS, OptionGroup
+from .options import HOSTS, READING, Options, exit_unless
+from .runner import start
 from .session import open_session, show
 
-DOWN = 1
-"""Exit code if something is down."""
 
-
-@cluster_task(section=Section.INSPECT, featured=1, only_looks=True)
-def status(
-    c: FleetContext,
-    hosts: OptionGroup = HOSTS,
-    json: str | None = None,
-) -> None:
+@cluster_task(section=Section.INSPECT, featured=1, read_only=True)
+def status(c: FleetContext, options: Options = READING) -> None:
     """
     Show engines, swarm or store, gossip and networks.
 
@@ -39,9 +33,8 @@ def status(
 
     Example: fab status -H host1,host2
     """
-    with open_session(c, **hosts, goes_on=True) as session:
-        facts = session.look(lambda: gather_facts(session))
-        state, missing = summarize(facts), session.not_asked or NotAsked()
+    with start(c, options, skip_unreachable=True) as run:
+        state, missing = summarize(run.gather(gather_facts)), run.session.not_asked or NotAsked()
         if missing:
             # A member that seems unknown is most likely a host that does not answer.
             state = replace(state, unlisted=())
@@ -49,9 +42,8 @@ def status(
             state = replace(state, down=(*state.down, f"the inventory has no {state.words.member}"))
         whole = {"healthy": state.healthy and not missing, "verdict": verdict.verdict(state, missing)}
         report = Group(text.state(state), *verdict.lines(state, missing))
-        show(report, data.state(state) | whole | not_asked.data(missing), json)
-        if state.down:
-            raise Exit(code=DOWN)
+        show(report, data.state(state) | whole | not_asked.data(missing), options.json)
+        exit_unless(not state.down)
 
 
 def wait_for_engines(c: FleetContext, inventory: str | None = None, seconds: float = 120.0) -> bool:
@@ -63,15 +55,9 @@ def wait_for_engines(c: FleetContext, inventory: str | None = None, seconds: flo
 @cluster_task(
     section=Section.INSPECT,
     help={"last": "how many of the newest lines to show; 0 for all", "run": "show only this run"},
-    only_looks=True,
+    read_only=True,
 )
-def audit(
-    c: FleetContext,
-    hosts: OptionGroup = HOSTS,
-    last: int = 100,
-    run: str | None = None,
-    json: str | None = None,
-) -> None:
+def audit(c: FleetContext, options: Options = READING, last: int = 100, run: str | None = None) -> None:
     """
     Show who changed what on the hosts, and when.
 
@@ -80,34 +66,27 @@ def audit(
 
     Example: fab audit -H host1,host2 --last 20
     """
-    _show_audit(c, hosts, json, last=last, of_run=run or "")
 
+    def read_logs(session: Session) -> dict[str, audit_log.AuditLog]:
+        return each(
+            session.fleet.names,
+            lambda name: audit_log.read_audit_log(session.hosts[name], run or ""),
+            cancel=session.cancel,
+        ).all()
 
-def _show_audit(c: FleetContext, hosts: OptionGroup, json: str | None, *, last: int, of_run: str) -> None:
-    with open_session(c, **hosts, goes_on=True) as session:
-        logs = session.look(
-            lambda: each(
-                session.fleet.names,
-                lambda name: audit_log.read_audit_log(session.hosts[name], of_run),
-                cancel=session.cancel,
-            ).all()
-        )
+    with start(c, options, skip_unreachable=True) as task:
+        logs = task.gather(read_logs)
         entries = audit_log.merge(logs.values())
         shown = entries[-last:] if last > 0 else entries
-        show(text.audit(shown, logs), data.audit(shown, logs), json, session.not_asked)
+        task.show(text.audit(shown, logs), data.audit(shown, logs))
 
 
 @cluster_task(
-    name="consul-ui",
     section=Section.STORE,
     help={"port": "local port; default: any free one"},
-    only_looks=True,
+    read_only=True,
 )
-def consul_ui(
-    c: FleetContext,
-    hosts: OptionGroup = HOSTS,
-    port: int = 0,
-) -> None:
+def consul_ui(c: FleetContext, options: Options = HOSTS, port: int = 0) -> None:
     """
     Open Consul's web page through ssh, until Ctrl-C.
 
@@ -115,8 +94,8 @@ def consul_ui(
 
     Example: fab consul-ui -H host1
     """
-    with open_session(c, **hosts, goes_on=True) as session:
-        facts = session.look(lambda: gather_for_consul(session))
+    with start(c, options, skip_unreachable=True) as run:
+        facts, session = run.gather(gather_for_consul), run.session
         host = session.hosts[session.fleet.store_host.name]
         store = session.fleet.store
         if store.external:
@@ -128,8 +107,8 @@ def consul_ui(
             raise Refused(
                 "no Consul answers here", host=host.host.name, hint="`fab status` shows where the store is"
             )
-        with host.forward(port, session.fleet.store.port) as local:
-            text.console().print(f"http://127.0.0.1:{local}/ui/")
+        with host.forward(port, store.port) as local:
+            run.print(f"http://127.0.0.1:{local}/ui/")
             log_in = "log in with the token that `fab store-token FILE` writes"
             text.console(stderr=True).print(f"{log_in}; Ctrl-C ends it", style="dim")
             with suppress(KeyboardInterrupt):

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from invoke.exceptions import Exit
 from rich.console import Group
-from rich.text import Text
 
 from overweave.backends.cluster_store import store_facts
 from overweave.backends.cluster_store.backup import on_hosts, restore, save
@@ -22,25 +20,15 @@ from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan
 
-from .doctor import UNHEALTHY
 from .executor import FleetContext, Section, cluster_task
-from .options import HOSTS, LOCKED_HOSTS, NOT_PROVEN, OptionGroup
+from .options import CHANGING, READING, Options, exit_unless
 from .runner import start
-from .session import open_session, show
 
 NOTHING = "nothing to do: the store has the records of all overlays in use"
 
 
-@cluster_task(
-    name="store-rebuild", section=Section.STORE, help={"yes": "don't ask before the store is written to"}
-)
-def store_rebuild(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: str | None = None,
-) -> None:
+@cluster_task(section=Section.STORE, help={"yes": "don't ask before the store is written to"})
+def store_rebuild(c: FleetContext, options: Options = CHANGING) -> None:
     """
     Write lost records of the store from what the hosts know.
 
@@ -50,11 +38,11 @@ def store_rebuild(
 
     Example: fab store-rebuild -H host1,host2 --dry-run
     """
-    with start(c, "store-rebuild", hosts, dry_run, yes, json) as run:
+    with start(c, options) as run:
         session, progress = run.session, run.progress
-        if dry_run:
+        if options.dry_run:
             plan, _ = make_rebuild(session)
-            show(run.text_of(plan) if plan else Text(NOTHING), data.plan(plan), json)
+            run.show(run.text_of(plan) if plan else NOTHING, data.plan(plan))
             return
 
         def ask(plan: Plan) -> bool:
@@ -62,32 +50,23 @@ def store_rebuild(
 
         result = write_lost_records(session, changes.world(session), ask)
         if not result.plan:
-            show(Text(NOTHING), data.rebuilt(result.plan, progress.seconds), json)
+            run.show(NOTHING, data.rebuilt(result.plan, progress.seconds))
             return
         progress("", "the store has all its records again")
-        matrix = changes.proven(session, result.facts) if _is_there(result.facts) else None
-        report_data = data.rebuilt(result.plan, progress.seconds, matrix)
-        if matrix is None:
-            show(
-                Text(f"network {session.fleet.network.name} is not among them: not proven"), report_data, json
-            )
-            return
-        show(text.proof(matrix), report_data, json)
-        if matrix.failed:
-            raise Exit(code=NOT_PROVEN)
+        matrix = changes.proven(session, result.facts) if _has_network(result.facts) else None
+        unproven = f"network {session.fleet.network.name} is not among them: not proven"
+        values = data.rebuilt(result.plan, progress.seconds, matrix)
+        run.show(text.proof(matrix) if matrix else unproven, values)
+        exit_unless(not (matrix and matrix.failed))
 
 
-def _is_there(facts: FleetFacts) -> bool:
+def _has_network(facts: FleetFacts) -> bool:
     engines = [host.engine for host in facts.hosts.values()]
     return all(isinstance(engine, Engine) and engine.network(facts.fleet.network.name) for engine in engines)
 
 
-@cluster_task(name="store-status", section=Section.STORE, only_looks=True)
-def store_status(
-    c: FleetContext,
-    hosts: OptionGroup = HOSTS,
-    json: str | None = None,
-) -> None:
+@cluster_task(section=Section.STORE, read_only=True)
+def store_status(c: FleetContext, options: Options = READING) -> None:
     """
     Show the store: servers, leader, engines, networks.
 
@@ -96,26 +75,17 @@ def store_status(
 
     Example: fab store-status -H host1,host2
     """
-    with open_session(c, **hosts, goes_on=True) as session:
-        state = session.look(lambda: store_facts.status(session))
-        show(store_text.state(state), store_data.state(state), json, session.not_asked)
-        if not state.healthy:
-            raise Exit(code=UNHEALTHY)
+    with start(c, options, skip_unreachable=True) as run:
+        state = run.gather(store_facts.status)
+        run.show(store_text.state(state), store_data.state(state))
+        exit_unless(state.healthy)
 
 
 @cluster_task(
-    name="store-backup",
     section=Section.STORE,
     help={"file": "the file to write; an existing one is not replaced", "force": "replace an existing file"},
-    positional=["file"],
 )
-def store_backup(
-    c: FleetContext,
-    file: str,
-    hosts: OptionGroup = HOSTS,
-    force: bool = False,
-    json: str | None = None,
-) -> None:
+def store_backup(c: FleetContext, file: str, options: Options = READING, force: bool = False) -> None:
     """
     Back up the store into a file on this machine.
 
@@ -125,26 +95,20 @@ def store_backup(
 
     Example: fab store-backup store.tar -H host1,host2
     """
-    path = Path(file)
-    may_write(path, replace=force)
-    with open_session(c, **hosts, goes_on=True) as session:
-        saved = session.look(lambda: _saved(session))
-        write_backup(path, saved)
-        report_data = store_data.backup(saved.about, file)
-        show(store_text.backup(saved.about, file), report_data, json, session.not_asked)
+
+    def back_up(session: Session) -> Backup:
+        gather_for_store(session)
+        return save.save(session)
+
+    may_write(Path(file), replace=force)
+    with start(c, options, skip_unreachable=True) as run:
+        saved = run.gather(back_up)
+        write_backup(Path(file), saved)
+        run.show(store_text.backup(saved.about, file), store_data.backup(saved.about, file))
 
 
-def _saved(session: Session) -> Backup:
-    gather_for_store(session)
-    return save.save(session)
-
-
-@cluster_task(name="store-backups", section=Section.STORE, only_looks=True)
-def store_backups(
-    c: FleetContext,
-    hosts: OptionGroup = HOSTS,
-    json: str | None = None,
-) -> None:
+@cluster_task(section=Section.STORE, read_only=True)
+def store_backups(c: FleetContext, options: Options = READING) -> None:
     """
     List the backups that hosts made by themselves.
 
@@ -153,33 +117,20 @@ def store_backups(
 
     Example: fab store-backups -H host1,host2
     """
-    with open_session(c, **hosts, goes_on=True) as session:
-        backups = session.look(lambda: on_hosts.list_backups(session))
-        folder = session.fleet.store.backup.folder
-        show(
-            store_text.backups(backups, folder), store_data.backups(backups, folder), json, session.not_asked
-        )
+    with start(c, options, skip_unreachable=True) as run:
+        backups = run.gather(on_hosts.list_backups)
+        folder = run.session.fleet.store.backup.folder
+        run.show(store_text.backups(backups, folder), store_data.backups(backups, folder))
 
 
 @cluster_task(
-    name="store-restore",
     section=Section.STORE,
     help={
         "file": "a file that store-backup wrote, a Consul snapshot, or HOST:NAME as store-backups lists it",
-        "yes": "don't ask",
         "force": "also if unused networks would be lost, or the backup is of other hosts",
     },
-    positional=["file"],
 )
-def store_restore(
-    c: FleetContext,
-    file: str,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    dry_run: bool = False,
-    yes: bool = False,
-    force: bool = False,
-    json: str | None = None,
-) -> None:
+def store_restore(c: FleetContext, file: str, options: Options = CHANGING, force: bool = False) -> None:
     """
     Restore the store from a backup.
 
@@ -193,13 +144,12 @@ def store_restore(
     """
     place = on_hosts.place(file)
     read = None if place else read_backup(Path(file))
-    with start(c, "store-restore", hosts, dry_run, yes, json) as run:
-        session, progress = run.session, run.progress
-        backup = read or on_hosts.get(session, *place or ("", ""))
-        findings, plan = restore.make_restore(session, backup, force=force)
-        shown = Group(store_text.backup(backup.about, file), *text.findings(findings), run.text_of(plan))
-        if dry_run:
-            show(shown, store_data.restore_plan(backup.about, file, findings, plan), json)
+    with start(c, options) as run:
+        backup = read or on_hosts.get(run.session, *place or ("", ""))
+        findings, plan = restore.make_restore(run.session, backup, force=force)
+        shown = Group(store_text.backup(backup.about, file), run.text_of(plan, findings))
+        if options.dry_run:
+            run.show(shown, store_data.restore_plan(backup.about, file, findings, plan))
             return
         run.ask(shown, f"This replaces all data of the store by the backup {backup.about.summary}.")
 
@@ -209,15 +159,12 @@ def store_restore(
             return path
 
         def show_repair(checked: Checkup, repair: Plan) -> None:
-            run.ask(Group(text.checkup(checked), run.text_of(repair)))
+            run.print(Group(text.checkup(checked), run.text_of(repair)))
 
-        result = restore.put_back(session, plan, keep, show_repair)
-        seconds = progress.seconds
-        report = Group(
-            text.checkup(result.repair.after),
-            text.proof(result.matrix),
-            store_text.restored(result.before, seconds),
-        )
+        result = restore.put_back(run.session, plan, keep, show_repair)
+        seconds = run.progress.seconds
+        restored = store_text.restored(result.before, seconds)
+        report = Group(text.checkup(result.repair.after), text.proof(result.matrix), restored)
         repair = result.repair
         values = store_data.restored(
             backup.about,
@@ -229,7 +176,6 @@ def store_restore(
             healthy=result.whole,
             seconds=seconds,
         )
-        show(report, values, json)
-        progress("", "restored, and proven" if result.whole else "restored, but something is still wrong")
-        if not result.whole:
-            raise Exit(code=UNHEALTHY)
+        run.show(report, values)
+        run.progress("", "restored, and proven" if result.whole else "restored, but something is still wrong")
+        exit_unless(result.whole)

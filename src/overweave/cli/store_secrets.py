@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from rich.text import Text
-
 from overweave.backends.cluster_store import rotation
 from overweave.backends.cluster_store.gather import gather_for_consul
 from overweave.cli.report import data
@@ -23,21 +21,15 @@ from overweave.remote.steps import Plan
 
 from . import fleet
 from .executor import FleetContext, Section, cluster_task
-from .options import HOSTS, LOCKED_HOSTS, OptionGroup
-from .overlay import asking, conclude, show_plan
+from .options import CHANGING, HOSTS, ROTATING, Options
+from .overlay import asking, conclude_change, show_deployment
 from .runner import Run, start
-from .session import open_session, show
 
 KEY = "SWMKEY-1-"
 
 
-@cluster_task(name="rotate-gossip-key", section=Section.STORE)
-def rotate_gossip_key(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    dry_run: bool = False,
-    json: str | None = None,
-) -> None:
+@cluster_task(section=Section.STORE)
+def rotate_gossip_key(c: FleetContext, options: Options = ROTATING) -> None:
     """
     Replace the key of the store's gossip.
 
@@ -46,24 +38,16 @@ def rotate_gossip_key(
 
     Example: fab rotate-gossip-key -H host1,host2
     """
-    with start(c, "rotate-gossip-key", hosts, dry_run, json=json) as run:
+    with start(c, options) as run:
         plan = rotation.gossip_key(gather_for_consul(run.session))
         renew(run, plan, "the gossip key is replaced on all agents of the store")
 
 
 @cluster_task(
-    name="rotate-certificates",
     section=Section.CHANGE,
     help={"yes": "don't ask before containers stop", "dry-run": "print the plan of the first round and end"},
 )
-def rotate_certificates(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    batch: str = "",
-    dry_run: bool = False,
-    yes: bool = False,
-    json: str | None = None,
-) -> None:
+def rotate_certificates(c: FleetContext, options: Options = CHANGING, batch: str = "") -> None:
     """
     Replace the CA and all certificates.
 
@@ -81,7 +65,7 @@ def rotate_certificates(
     Example: fab rotate-certificates -H host1,host2 --batch 1
     """
     batches = fleet.batch(batch)
-    with start(c, "rotate-certificates", hosts, dry_run, yes, json) as run:
+    with start(c, options) as run:
         session = run.session
         facts = gather_facts(session)
         keys = replace_keys(facts)
@@ -90,25 +74,23 @@ def rotate_certificates(
             refuse_without_network(session, facts)
         if new_ca := backend_of(facts.fleet).plan_new_ca(session, facts):
             plan = Plan(keys.stages + new_ca.stages)
-            if dry_run:
+            if options.dry_run:
                 run.show_plan(plan)
                 return
-            run.ask(run.text_of(plan))
+            run.print(run.text_of(plan))
             apply(plan, changes.world(session))
             matrix = changes.proven(session, gather_facts(session))
         else:
-            if dry_run:
-                show_plan(session, json, batch=batches, then=keys)
+            if options.dry_run:
+                show_deployment(run, batches, then=keys)
                 return
-            ask = asking(session, yes=yes, stderr=run.files.on_stdout)
+            ask = asking(session, yes=options.yes, stderr=run.files.on_stdout)
             plan, matrix = deploy_new_ca(session, batches, ask, tunnel=bool(keys))
-        conclude(matrix, run.files, run.progress, changed=bool(plan), plan=data.plan(plan)["stages"])
+        conclude_change(run, plan, matrix)
 
 
-@cluster_task(
-    name="store-token", section=Section.STORE, help={"file": "the file to write"}, positional=["file"]
-)
-def store_token(c: FleetContext, file: str, hosts: OptionGroup = HOSTS) -> None:
+@cluster_task(section=Section.STORE, help={"file": "the file to write"})
+def store_token(c: FleetContext, file: str, options: Options = HOSTS) -> None:
     """
     Write the store's management token into a file.
 
@@ -118,29 +100,25 @@ def store_token(c: FleetContext, file: str, hosts: OptionGroup = HOSTS) -> None:
     Example: fab store-token consul.token -H host1,host2
     """
     path = new_file(file)
-    with open_session(c, **hosts, goes_on=True) as session:
-        facts = session.look(lambda: gather_for_consul(session))
-        known = (host.credentials.known for host in facts.hosts.values())
-        token = next(
-            (credentials.management for credentials in known if credentials and credentials.management), None
-        )
+    with start(c, options, skip_unreachable=True) as run:
+        known = (host.credentials.known for host in run.gather(gather_for_consul).hosts.values())
+        token = next((its.management for its in known if its and its.management), None)
         if token is None:
             raise Refused(
                 "no host here has the store's management token",
                 hint="`fab deploy-overlay` makes one; it is on the hosts with a server",
             )
         write_secret(path, token)
-        message = f"{file}: the store's management token, which only you can read"
-        show(Text(message), {}, None, session.not_asked)
+        run.show(f"{file}: the store's management token, which only you can read", {})
 
 
 def renew(run: Run, plan: Plan, message: str) -> None:
     """Replace a secret, or show the plan for it. It does not ask, because nothing restarts."""
-    if run.dry_run:
+    if run.options.dry_run:
         run.show_plan(plan)
         return
     apply(plan, changes.world(run.session))
-    run.show(Text(message), data.plan(plan))
+    run.show(message, data.plan(plan))
 
 
 def new_file(file: str) -> Path:
@@ -161,16 +139,11 @@ def write_secret(path: Path, secret: Secret) -> None:
 
 def read_secret(path: Path) -> Secret:
     """Read a swarm's unlock key from a file. Raises `UsageError` if the file has none."""
+    hint = "give the file that `fab swarm-unlock-key` wrote"
     try:
         words = path.read_text().split()
     except (OSError, UnicodeError) as e:
-        raise UsageError(
-            f"{path}: {getattr(e, 'strerror', None) or 'no text'}",
-            hint="give the file that `fab swarm-unlock-key` wrote",
-        ) from e
+        raise UsageError(f"{path}: {getattr(e, 'strerror', None) or 'no text'}", hint=hint) from e
     if len(words) != 1 or not words[0].startswith(KEY):
-        raise UsageError(
-            f"{path} holds no unlock key of a swarm, which begins with {KEY}",
-            hint="give the file that `fab swarm-unlock-key` wrote",
-        )
+        raise UsageError(f"{path} holds no unlock key of a swarm, which begins with {KEY}", hint=hint)
     return Secret(words[0])

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-from invoke.exceptions import Exit
 from rich.console import Group
 from rich.text import Text
 
@@ -24,36 +23,23 @@ from overweave.backends.cluster_store.servers.run import (
     plan_change,
     wanted_servers,
 )
-from overweave.cli.report import store_data, store_text, text
+from overweave.cli.report import store_data, store_text
 from overweave.core.errors import UsageError
 from overweave.overlay import changes
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.session import Session
 
-from . import fleet
-from .engines import outcome
+from .engines import end_recovery
 from .executor import FleetContext, Section, cluster_task
-from .options import LOCKED_HOSTS, NOT_PROVEN, OptionGroup
-from .runner import Run, start
-from .session import Progress, confirm, open_session
+from .options import CHANGING, Options, of_runbook
+from .runner import Run, host_of, start
+from .session import confirm
 
-DEAD = {"dead": "the host is gone for good: don't ask it"}
+DEAD = {"dead": "the host is gone for good: don't contact it"}
 
 
-@cluster_task(
-    name="store-add-server",
-    section=Section.STORE,
-    help={"host": "a host without a server, or several with commas"},
-    positional=["host"],
-)
-def store_add_server(
-    c: FleetContext,
-    host: str,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: str | None = None,
-) -> None:
+@cluster_task(section=Section.STORE, help={"host": "a host without a server, or several with commas"})
+def store_add_server(c: FleetContext, host: str, options: Options = CHANGING) -> None:
     """
     Give another host a server of the store.
 
@@ -63,26 +49,13 @@ def store_add_server(
 
     Example: fab store-add-server host4 -H host1,host2,host3,host4
     """
-    with start(c, "store-add-server", hosts, dry_run, yes, json) as run:
+    with start(c, options) as run:
         planned = plan_change(run.session, run.session.wanted, AddServers.listed(host))
         _change_servers(run, planned, f"{host} gets a server of the store.")
 
 
-@cluster_task(
-    name="store-remove-server",
-    section=Section.STORE,
-    help=DEAD | {"host": "a host that has a server"},
-    positional=["host"],
-)
-def store_remove_server(
-    c: FleetContext,
-    host: str,
-    dead: bool = False,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: str | None = None,
-) -> None:
+@cluster_task(section=Section.STORE, help=DEAD | {"host": "a host that has a server"})
+def store_remove_server(c: FleetContext, host: str, dead: bool = False, options: Options = CHANGING) -> None:
     """
     Remove the store's server from a host.
 
@@ -92,31 +65,22 @@ def store_remove_server(
 
     Example: fab store-remove-server host3 -H host1,host2,host3,host4
     """
-    request = RemoveServer(dead=_names_and_addresses(c, hosts, host)) if dead else RemoveServer(host)
-    with start(c, "store-remove-server", hosts, dry_run, yes, json, without=host if dead else "") as run:
+    request = RemoveServer(dead=_aliases(c, options, host)) if dead else RemoveServer(host)
+    with start(c, options, without=host if dead else "") as run:
         planned = plan_change(run.session, run.session.wanted, request)
         _change_servers(run, planned, f"{host} loses its server of the store.")
 
 
 @cluster_task(
-    name="store-replace-server",
     section=Section.STORE,
     help=DEAD
     | {
         "host": "a host that has a server",
         "by": "the host that gets the server (default: chosen as in a deployment)",
     },
-    positional=["host"],
 )
 def store_replace_server(
-    c: FleetContext,
-    host: str,
-    by: str = "",
-    dead: bool = False,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: str | None = None,
+    c: FleetContext, host: str, by: str = "", dead: bool = False, options: Options = CHANGING
 ) -> None:
     """
     Move the store's server from one host to another.
@@ -128,29 +92,17 @@ def store_replace_server(
     """
     if by == host:
         raise UsageError(f"--by {by}: this is the host to be replaced", hint="name another host")
-    request = (
-        ReplaceServer(dead=_names_and_addresses(c, hosts, host), by=by)
-        if dead
-        else ReplaceServer(host, by=by)
-    )
-    with start(c, "store-replace-server", hosts, dry_run, yes, json, without=host if dead else "") as run:
+    request = ReplaceServer(dead=_aliases(c, options, host), by=by) if dead else ReplaceServer(host, by=by)
+    with start(c, options, without=host if dead else "") as run:
         planned = plan_change(run.session, run.session.wanted, request)
         _change_servers(run, planned, f"Another host gets the server of {host}.")
 
 
 @cluster_task(
-    name="store-upgrade",
     section=Section.STORE,
     help={"image": "image of the new Consul (default: `store: image:` of the inventory)"},
 )
-def store_upgrade(
-    c: FleetContext,
-    image: str = "",
-    hosts: OptionGroup = LOCKED_HOSTS,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: str | None = None,
-) -> None:
+def store_upgrade(c: FleetContext, image: str = "", options: Options = CHANGING) -> None:
     """
     Run the store from another image, server by server.
 
@@ -167,24 +119,15 @@ def store_upgrade(
         write_backup(path, before)
         return path
 
-    with start(c, "store-upgrade", hosts, dry_run, yes, json) as run:
+    with start(c, options) as run:
         planned = make_upgrade(run.session, run.session.wanted, image or run.session.fleet.store.image)
         _change_servers(run, planned, "The store's servers restart one after the other.", keep)
 
 
 @cluster_task(
-    name="store-recover-quorum",
-    section=Section.STORE,
-    help={"from": "the host whose server survives: the one with the most data"},
+    section=Section.STORE, help={"from": "the host whose server survives: the one with the most data"}
 )
-def store_recover_quorum(
-    c: FleetContext,
-    from_: str,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: str | None = None,
-) -> None:
+def store_recover_quorum(c: FleetContext, from_: str, options: Options = CHANGING) -> None:
     """
     Continue with one server when most are gone for good.
 
@@ -194,11 +137,10 @@ def store_recover_quorum(
 
     Example: fab store-recover-quorum --from host1 -H host1,host4 --dry-run
     """
-    with start(c, "store-recover-quorum", hosts, dry_run, yes, json) as run:
+    with start(c, options) as run:
         planned = make_recovery(run.session, run.session.wanted, from_)
-        _change_servers(
-            run, planned, f"The server of {from_} continues alone. What only the others had is lost."
-        )
+        question = f"The server of {from_} continues alone. What only the others had is lost."
+        _change_servers(run, planned, question)
 
 
 def recover_quorum(
@@ -206,53 +148,38 @@ def recover_quorum(
 ) -> None:
     """Continue with one server, add servers on other hosts until there are enough, and prove the overlay.
     Raises `Exit` if the proof is red."""
-    progress = Progress()
-    with open_session(
-        c, inventory, progress=progress, task="recover-lost-quorum", only_looks=dry_run
-    ) as session:
-        wanted = session.wanted
-        _, state = look_at(session)
-        if not state.leader:
-            planned = make_recovery(session, wanted, survivor)
+    with start(c, of_runbook("recover-lost-quorum", inventory, yes, dry_run)) as run:
+        session = run.session
+        for planned, question in _recovery(session, survivor):
+            run.print(run.text_of(planned.plan, planned.findings))
             if dry_run:
-                text.console().print(_plan_with_findings(session, planned))
                 return
-            _carry_out(session, planned, f"The server of {survivor} continues alone.", yes=yes)
-        while len(look_at(session)[1].servers) < wanted_servers(wanted):
-            planned = plan_change(session, wanted, AddServers())
-            if dry_run:
-                text.console().print(_plan_with_findings(session, planned))
-                return
-            _carry_out(session, planned, "One more host gets a server.", yes=yes)
+            confirm(question, yes=yes)
+            _, state = carry_out(session, planned)
+            run.print(store_text.state(state))
         if dry_run:
-            text.console().print("nothing to do: the store has all servers that it is to have")
-            return
-        matrix = changes.proven(session, gather_facts(session))
-        text.console().print(text.proof(matrix))
-        if matrix.failed:
-            raise Exit("overweave: the store is back, and the overlay is not green", code=NOT_PROVEN)
-        progress("", f"the store is back, and {outcome(matrix)}")
+            run.print("nothing to do: the store has all servers that it is to have")
+        else:
+            end_recovery(run, "store", changes.proven(session, gather_facts(session)))
 
 
-def _carry_out(session: Session, planned: Planned, question: str, *, yes: bool) -> None:
-    text.console().print(_plan_with_findings(session, planned))
-    confirm(question, yes=yes)
-    _, state = carry_out(session, planned)
-    text.console().print(store_text.state(state))
-
-
-def _plan_with_findings(session: Session, planned: Planned) -> Group:
-    return Group(*text.findings(planned.findings), text.plan(planned.plan, session.fleet.names))
+def _recovery(session: Session, survivor: str) -> Iterator[tuple[Planned, str]]:
+    """Each change with its question. The next one is planned after the caller has applied this one."""
+    wanted = session.wanted
+    if not look_at(session)[1].leader:
+        yield make_recovery(session, wanted, survivor), f"The server of {survivor} continues alone."
+    while len(look_at(session)[1].servers) < wanted_servers(wanted):
+        yield plan_change(session, wanted, AddServers()), "One more host gets a server."
 
 
 def _change_servers(
     run: Run, planned: Planned, question: str, keep: Callable[[Backup], Path] | None = None
 ) -> None:
     """Show the plan, ask, apply it, and show the store. ``keep`` stores a backup before anything changes."""
-    plan = _plan_with_findings(run.session, planned)
+    plan = run.text_of(planned.plan, planned.findings)
     needs = [Text(planned.needs, style="yellow")] if planned.needs else []
-    values = partial(store_data.changed, run.task, planned.findings, planned.plan, planned.needs)
-    if run.dry_run or not planned.plan:
+    values = partial(store_data.changed, run.options.task, planned.findings, planned.plan, planned.needs)
+    if run.options.dry_run or not planned.plan:
         run.show(Group(plan, *needs), values())
         return
     run.ask(plan, question)
@@ -261,8 +188,8 @@ def _change_servers(
     run.progress("", f"done: the store's servers are on {', '.join(planned.after)}")
 
 
-def _names_and_addresses(c: FleetContext, hosts: OptionGroup, name: str) -> frozenset[str]:
+def _aliases(c: FleetContext, options: Options, name: str) -> frozenset[str]:
     """All names and addresses of a host that does not answer."""
-    _, host = fleet.with_host(c.host_names, name, hosts["inventory"], may_be_lab=not c.own_ssh_config)
+    _, host = host_of(c, options, name)
     known = (host.name, host.access.address, host.advertise) if host else ()
     return frozenset(filter(None, (name, *known)))

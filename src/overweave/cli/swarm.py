@@ -1,37 +1,32 @@
-"""Tasks for a swarm's join tokens and unlock key."""
+"""Tasks for a swarm: its join tokens, its unlock key, and the address of a node."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-from invoke.exceptions import Exit
-from rich.console import Group
-from rich.text import Text
-
 from overweave.backends.swarm import lost_quorum, managers
 from overweave.backends.swarm.gather import gather_for_swarm
+from overweave.backends.swarm.replace_address import COST, carry_out, make_plan
 from overweave.backends.swarm.rotate import join_tokens
-from overweave.cli.report import data, text
+from overweave.cli.report import data
+from overweave.core.errors import UsageError
 from overweave.core.model import ALL_AT_ONCE
 from overweave.overlay import changes, deploy
+from overweave.overlay.gather import gather_facts
 from overweave.remote.apply.run import apply
+from overweave.remote.steps import some
 
 from . import overlay
-from .engines import outcome
+from .engines import end_recovery
 from .executor import FleetContext, Section, cluster_task
-from .options import HOSTS, LOCKED_HOSTS, NOT_PROVEN, OptionGroup
+from .options import CHANGING_NETWORK, HOSTS, ROTATING, Options, of_runbook
 from .runner import start
-from .session import Progress, confirm, open_session, show
+from .session import confirm
 from .store_secrets import new_file, read_secret, renew, write_secret
 
 
-@cluster_task(name="rotate-join-tokens", section=Section.SWARM)
-def rotate_join_tokens(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    dry_run: bool = False,
-    json: str | None = None,
-) -> None:
+@cluster_task(section=Section.SWARM)
+def rotate_join_tokens(c: FleetContext, options: Options = ROTATING) -> None:
     """
     Replace the tokens that let hosts join the swarm.
 
@@ -40,15 +35,13 @@ def rotate_join_tokens(
 
     Example: fab rotate-join-tokens -H host1,host2
     """
-    with start(c, "rotate-join-tokens", hosts, dry_run, json=json) as run:
+    with start(c, options) as run:
         plan = join_tokens(gather_for_swarm(run.session))
         renew(run, plan, "the join tokens are replaced: old ones no longer work")
 
 
-@cluster_task(
-    name="swarm-unlock-key", section=Section.SWARM, help={"file": "the file to write"}, positional=["file"]
-)
-def swarm_unlock_key(c: FleetContext, file: str, hosts: OptionGroup = HOSTS) -> None:
+@cluster_task(section=Section.SWARM, help={"file": "the file to write"})
+def swarm_unlock_key(c: FleetContext, file: str, options: Options = HOSTS) -> None:
     """
     Write the key that unlocks the swarm's managers into a file.
 
@@ -58,25 +51,14 @@ def swarm_unlock_key(c: FleetContext, file: str, hosts: OptionGroup = HOSTS) -> 
     Example: fab swarm-unlock-key swarm.key -H host1,host2
     """
     path = new_file(file)
-    with open_session(c, **hosts, goes_on=True) as session:
-        at = managers.host_that_knows_key(session.look(lambda: gather_for_swarm(session)))
-        write_secret(path, session.hosts[at].engine.unlock_key())
-        message = f"{file}: the key that unlocks the swarm's managers, which only you can read"
-        show(Text(message), {}, None, session.not_asked)
+    with start(c, options, skip_unreachable=True) as run:
+        at = managers.host_that_knows_key(run.gather(gather_for_swarm))
+        write_secret(path, run.session.hosts[at].engine.unlock_key())
+        run.show(f"{file}: the key that unlocks the swarm's managers, which only you can read", {})
 
 
-@cluster_task(
-    name="unlock-swarm",
-    section=Section.SWARM,
-    help={"key": "file with the key (default: ask an unlocked manager)"},
-)
-def unlock_swarm(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    key: str | None = None,
-    dry_run: bool = False,
-    json: str | None = None,
-) -> None:
+@cluster_task(section=Section.SWARM, help={"key": "file with the key (default: ask an unlocked manager)"})
+def unlock_swarm(c: FleetContext, options: Options = ROTATING, key: str | None = None) -> None:
     """
     Unlock the swarm's managers, so that containers start.
 
@@ -86,22 +68,15 @@ def unlock_swarm(
     Example: fab unlock-swarm --key swarm.key -H host1,host2
     """
     kept = read_secret(Path(key)) if key else None
-    with open_session(c, **hosts, task="unlock-swarm", only_looks=dry_run) as session:
-        plan = managers.plan_unlock(gather_for_swarm(session), kept)
-        shown = text.plan(plan, session.fleet.names) if plan else Text("nothing to do: no manager is locked")
-        if plan and not dry_run:
-            apply(plan, changes.world(session))
-            shown = Text(f"unlocked: {', '.join(step.host for step in plan.steps)}")
-        show(shown, data.plan(plan), json)
+    with start(c, options) as run:
+        if plan := managers.plan_unlock(gather_for_swarm(run.session), kept):
+            renew(run, plan, f"unlocked: {', '.join(step.host for step in plan.steps)}")
+        else:
+            run.show("nothing to do: no manager is locked", data.plan(plan))
 
 
-@cluster_task(name="rotate-unlock-key", section=Section.SWARM)
-def rotate_unlock_key(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    dry_run: bool = False,
-    json: str | None = None,
-) -> None:
+@cluster_task(section=Section.SWARM)
+def rotate_unlock_key(c: FleetContext, options: Options = ROTATING) -> None:
     """
     Replace the key that unlocks the swarm's managers.
 
@@ -110,9 +85,31 @@ def rotate_unlock_key(
 
     Example: fab rotate-unlock-key -H host1,host2
     """
-    with start(c, "rotate-unlock-key", hosts, dry_run, json=json) as run:
+    with start(c, options) as run:
         plan = managers.plan_key_renewal(gather_for_swarm(run.session))
         renew(run, plan, "the unlock key is replaced: save the new one with `fab swarm-unlock-key FILE`")
+
+
+@cluster_task(section=Section.SWARM, help={"host": "the host whose address has changed"})
+def replace_address(c: FleetContext, host: str, options: Options = CHANGING_NETWORK) -> None:
+    """
+    Tell a swarm the new address of a host.
+
+    A node keeps the address with which it joined. So the host leaves the swarm, and joins again with the
+    address that it has now, or with `advertise:` of the inventory. It gets its role and its labels back, and
+    its containers their networks, without a restart. The swarm keeps its leader. If the run is interrupted,
+    the same command continues.
+
+    Example: fab replace-address host2 -H host1,host2,host3
+    """
+    with start(c, options) as run:
+        names = run.session.fleet.names
+        if host not in names:
+            raise UsageError(f"there is no host {host}", hint=f"the hosts are {some(names)}")
+        plan = make_plan(run.session, gather_facts(run.session), host)
+        question = f"{host} leaves the swarm and joins it again: {COST}."
+        if run.approves(plan, question, run.text_of(plan), data.plan(plan)):
+            overlay.conclude_change(run, plan, carry_out(run.session, plan))
 
 
 def recover_swarm(
@@ -120,14 +117,11 @@ def recover_swarm(
 ) -> None:
     """Continue with one manager, make the other hosts join it, and prove the overlay. Raises `Exit` if the
     proof is red."""
-    progress = Progress()
-    with open_session(
-        c, inventory, progress=progress, task="recover-lost-swarm", only_looks=dry_run
-    ) as session:
+    with start(c, of_runbook("recover-lost-swarm", inventory, yes, dry_run)) as run:
+        session = run.session
         planned = lost_quorum.make_recovery(session, survivor)
         if planned.plan:
-            plan = text.plan(planned.plan, session.fleet.names)
-            text.console().print(Group(*text.findings(planned.findings), plan))
+            run.print(run.text_of(planned.plan, planned.findings))
             if dry_run:
                 return
             confirm(f"The engine of {survivor} continues as the only manager, and restarts.", yes=yes)
@@ -135,11 +129,7 @@ def recover_swarm(
             lost_quorum.forget(session, planned.gone)
         session.continue_with(lost_quorum.wanted(session.wanted))
         if dry_run:
-            overlay.show_plan(session, None, batch=ALL_AT_ONCE)
+            overlay.show_deployment(run, ALL_AT_ONCE)
             return
         deploy.deploy(session, before=overlay.asking(session, yes=yes, stderr=False))
-        matrix = lost_quorum.proven(session, survivor, again=not planned.plan)
-        text.console().print(text.proof(matrix))
-        if matrix.failed:
-            raise Exit("overweave: the swarm is back, and the overlay is not green", code=NOT_PROVEN)
-        progress("", f"the swarm is back, and {outcome(matrix)}")
+        end_recovery(run, "swarm", lost_quorum.proven(session, survivor, again=not planned.plan))

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from invoke.exceptions import Exit
+from overweave.cli.report import trace_data, trace_svg, trace_text
+from overweave.networks.trace import run
+from overweave.networks.trace.lower_layers import with_cause
+from overweave.networks.trace.model import Trace
+from overweave.networks.trace.port import parse_port
+from overweave.overlay.session import Session
 
 from . import output_files
 from .executor import FleetContext, Section, cluster_task
-from .options import HOSTS, OptionGroup
-from .session import Progress, open_session, show
+from .options import READING, Options, exit_unless
+from .runner import start
 
-BROKEN = 1
-"""Exit code if the packet does not arrive, or something on its path is wrong."""
+TRACING = READING.plus("svg")
 
 
 @cluster_task(
@@ -24,18 +28,15 @@ BROKEN = 1
         "capture": "capture the packet at each hop",
         "svg": "draw the path into this file; - for stdout",
     },
-    positional=["source", "target"],
-    only_looks=True,
+    read_only=True,
 )
 def trace(
     c: FleetContext,
     source: str,
     target: str,
-    hosts: OptionGroup = HOSTS,
+    options: Options = TRACING,
     network: str = "",
     capture: bool = False,
-    svg: str | None = None,
-    json: str | None = None,
     port: str = "",
 ) -> None:
     """
@@ -49,31 +50,15 @@ def trace(
 
     Example: fab trace web db -H host1,host2 --capture
     """
-    # Here, and not above: every other command would wait for these imports at its start.
-    from overweave.cli.report import trace_data, trace_svg, trace_text
-    from overweave.networks.trace import run
-    from overweave.networks.trace.lower_layers import with_cause
-    from overweave.networks.trace.model import Trace
-    from overweave.networks.trace.port import parse_port
-
     wanted = parse_port(port) if port else None
-    files = output_files.wanted(json=json, svg=svg)
-    progress = Progress()
-    with open_session(c, **hosts, progress=progress, goes_on=True) as session:
 
-        def follow() -> Trace:
-            found = run.trace(session, source, target, network=network, watch=capture, port=wanted)
-            return with_cause(session, found)
+    def follow(session: Session) -> Trace:
+        found = run.trace(session, source, target, network=network, watch=capture, port=wanted)
+        return with_cause(session, found)
 
-        result = session.look(follow)
-        if svg:
-            output_files.write("svg", svg, trace_svg.trace(result))
-        show(
-            trace_text.trace(result),
-            trace_data.trace(result),
-            json,
-            session.not_asked,
-            on_stdout=files.on_stdout,
-        )
-        if not result.ok:
-            raise Exit(code=BROKEN)
+    with start(c, options, skip_unreachable=True) as task:
+        result = task.gather(follow)
+        if options.svg:
+            output_files.write("svg", options.svg, trace_svg.trace(result))
+        task.show(trace_text.trace(result), trace_data.trace(result))
+        exit_unless(result.ok)

@@ -3,37 +3,28 @@
 from __future__ import annotations
 
 from rich.console import Group
-from rich.text import Text
 
 from overweave.cli.report import data
 from overweave.core.errors import Refused
-from overweave.hosts import leave_tunnel as leaving
+from overweave.hosts.leave_tunnel import describe_new_addresses, known_inside, make_plan
+from overweave.hosts.leave_tunnel import leave_tunnel as move_out
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.place import refuse_without_network
 from overweave.overlay.tunnel.keys import replace_keys
 
 from . import fleet
 from .executor import FleetContext, Section, cluster_task
-from .options import LOCKED_HOSTS, OptionGroup
+from .options import CHANGING_NETWORK, ROTATING, Options
 from .overlay import asking, conclude
 from .runner import start
 from .store_secrets import renew
 
 
 @cluster_task(
-    name="leave-tunnel",
     section=Section.TUNNEL,
     help={"batch": "how many hosts move at once, as in 5 or 25%, with a proof after each batch (default: 1)"},
 )
-def leave_tunnel(
-    c: FleetContext,
-    hosts: OptionGroup = LOCKED_HOSTS,
-    network: str | None = None,
-    batch: str = "",
-    dry_run: bool = False,
-    yes: bool = False,
-    json: str | None = None,
-) -> None:
+def leave_tunnel(c: FleetContext, options: Options = CHANGING_NETWORK, batch: str = "") -> None:
     """
     Take a running overlay out of its encrypted tunnel.
 
@@ -47,7 +38,7 @@ def leave_tunnel(
     Example: fab leave-tunnel -H host1,host2
     """
     batches = fleet.batch(batch)
-    with start(c, "leave-tunnel", hosts, dry_run, yes, json, network=network) as run:
+    with start(c, options) as run:
         session = run.session
         if session.fleet.tunnel:
             raise Refused(
@@ -55,20 +46,17 @@ def leave_tunnel(
                 hint="remove `underlay:` from the inventory first",
             )
         facts = gather_facts(session)
-        plan, first = leaving.make_plan(session, facts, batches), leaving.describe_new_addresses(facts)
-        shown = Group(*([Text(first)] if first else []), run.text_of(plan))
+        plan, first = make_plan(session, facts, batches), describe_new_addresses(facts)
+        shown = Group(*([first] if first else []), run.text_of(plan))
         question = f"{first} Afterwards, the overlay is in clear, and its ports are open.".strip()
-        values = data.plan(plan) | {"new_addresses": leaving.known_inside(facts)}
-        if run.approves(plan, question, shown, values):
-            before = asking(session, yes=yes, stderr=run.files.on_stdout)
-            plan, matrix = leaving.leave_tunnel(session, facts, batches, before)
+        if run.approves(plan, question, shown, data.plan(plan) | {"new_addresses": known_inside(facts)}):
+            before = asking(session, yes=options.yes, stderr=run.files.on_stdout)
+            plan, matrix = move_out(session, facts, batches, before)
             conclude(matrix, run.files, run.progress, changed=True, plan=data.plan(plan)["stages"])
 
 
-@cluster_task(name="rotate-tunnel-keys", section=Section.TUNNEL)
-def rotate_tunnel_keys(
-    c: FleetContext, hosts: OptionGroup = LOCKED_HOSTS, dry_run: bool = False, json: str | None = None
-) -> None:
+@cluster_task(section=Section.TUNNEL)
+def rotate_tunnel_keys(c: FleetContext, options: Options = ROTATING) -> None:
     """
     Replace the keys of the encrypted tunnel.
 
@@ -77,7 +65,7 @@ def rotate_tunnel_keys(
 
     Example: fab rotate-tunnel-keys -H host1,host2
     """
-    with start(c, "rotate-tunnel-keys", hosts, dry_run, json=json) as run:
+    with start(c, options) as run:
         facts = gather_facts(run.session)
         if not (plan := replace_keys(facts)):
             raise Refused("these hosts have no tunnel", hint="`fab deploy-overlay --encrypt` makes one")

@@ -34,3 +34,8 @@ def _environment() -> jinja2.Environment:
 def render(template: str, **values: object) -> str:
     """A filled template from ``src/overweave/core/templates``. A missing value is a bug, and raises."""
     return _environment().get_template(template).render(**values)
+
+
+def fill(text: str, **values: object) -> str:
+    """The same for the text of a template."""
+    return _environment().from_string(text).render(**values)

@@ -13,11 +13,12 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.unit.cli.report.fleets import fleet
 from tests.unit.cli.test_mistakes import ROOT, run
 
-from overweave.cli import options, output_files, session
+from overweave.cli import options, output_files
 from overweave.cli.always_written import always_written
 from overweave.cli.collection import collect
 from overweave.cli.executor import REPORTS
 from overweave.cli.overlay import conclude
+from overweave.cli.report import not_asked
 from overweave.core.errors import FleetError, Refused, Unreachable
 from overweave.core.not_asked import NotAsked
 from overweave.remote.lock import Locked
@@ -155,5 +156,4 @@ def test_proven_is_not_the_last_word_without_a_host(green):
     assert said == ["incomplete: web9 was not asked; the 2 other hosts reach each other"]
     assert metrics(green)["overweave_proof_incomplete"][0][0]["reason"] == "unreachable"
 
-    session.show("", {"green": True}, green["json"], missing)
-    assert json.loads(Path(green["json"]).read_text())["green"] is False
+    assert not_asked.added({"green": True}, missing)["green"] is False

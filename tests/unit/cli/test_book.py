@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from invoke.exceptions import Exit
 
-from overweave.cli import session as run
+from overweave.cli import session
 from overweave.cli.runbook import Step, follow, one_by_one
 from overweave.core.errors import Refused, UsageError
 from overweave.overlay.proof.matrix import Matrix, Pair, Verdict
@@ -98,7 +98,7 @@ class Engines:
             [Plan((Stage("engine", (RestartEngine(name, "why"),)),)) for name in ("h1", "h2", "h3")],
             act=lambda plan: self.done.append(plan.steps[0].host),
             proven=lambda: proof(green=self.done[-1] != self.red),
-            progress=run.Progress(),
+            progress=session.Progress(),
             yes=yes,
         )
 

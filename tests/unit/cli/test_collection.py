@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -116,3 +117,11 @@ def test_a_users_runbook_is_listed_without_the_tasks_that_it_calls(tmp_path):
     assert "runbook.mine" in shown
     assert "CAN'T" not in shown
     assert FOR_WORK & modules == set()
+
+
+@pytest.mark.parametrize("program", ["fab", "overweave"])
+def test_a_command_caches_the_modules_that_it_compiles(program, tmp_path):
+    usual = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
+    command = [Path(sys.executable).with_name(program), "show-inventory", "-H", "web1"]
+    subprocess.run(command, env=usual | {"PYTHONPYCACHEPREFIX": str(tmp_path)}, cwd=ROOT, check=True)
+    assert [*tmp_path.rglob("overweave/inventory/load.*.pyc")]

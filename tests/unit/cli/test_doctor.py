@@ -34,7 +34,7 @@ def untold(found):
 AT_A_TERMINAL = """\
 from tests.unit.cli.test_doctor import FOUND, doctor
 told = []
-assert doctor.given_up_hosts([], yes=False, report=told.append)(FOUND) == frozenset()
+assert doctor.GoneHosts([], yes=False, report=told.append)(FOUND) == frozenset()
 assert told == [FOUND]
 """
 
@@ -53,17 +53,17 @@ def test_what_was_found_is_told_before_the_question_and_ctrl_d_is_a_no():
 
 
 def test_yes_says_nothing_about_a_host():
-    assert doctor.given_up_hosts([], yes=True, report=untold)(FOUND) == frozenset()
+    assert doctor.GoneHosts([], yes=True, report=untold)(FOUND) == frozenset()
 
 
 @pytest.mark.parametrize("words", [["10.0.0.13,10.0.0.14"], ["10.0.0.13", " 10.0.0.14 "]])
 def test_hosts_that_are_named_are_not_asked_for(words):
-    assert doctor.given_up_hosts(words, yes=False, report=untold)(FOUND) == {"10.0.0.13", "10.0.0.14"}
+    assert doctor.GoneHosts(words, yes=False, report=untold)(FOUND) == {"10.0.0.13", "10.0.0.14"}
 
 
 def test_a_host_that_is_gone_is_named_by_its_address():
     with pytest.raises(UsageError) as caught:
-        doctor.given_up_hosts(["10.0.0.1,host3"], yes=False, report=untold)
+        doctor.GoneHosts(["10.0.0.1,host3"], yes=False, report=untold)
     assert str(caught.value) == (
         "--gone host3: this is not an IPv4 address\n"
         "  -> give the address that the host's engine advertised: `fab doctor` names it"

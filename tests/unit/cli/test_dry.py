@@ -31,8 +31,13 @@ def change(c, word="", dry_run=False):
     done.append(("change", word, dry_run))
 
 
-@cluster_task(only_looks=True)
+@cluster_task(read_only=True)
 def look(c):
+    done.append("look")
+
+
+@cluster_task(only_looks=True)
+def of_an_earlier_version(c):
     done.append("look")
 
 
@@ -55,7 +60,7 @@ def typed(*words):
     done.clear()
     inner = Collection()
     inner.add_task(break_it)
-    tasks = Collection(change, look, book, of_a_user)
+    tasks = Collection(change, look, of_an_earlier_version, book, of_a_user)
     tasks.add_collection(inner, name="lab")
     program = Program(
         name="overweave",
@@ -90,8 +95,9 @@ def test_what_a_runbook_calls_is_dry_as_well():
     assert done == [("change", "by a runbook", True)]
 
 
-def test_a_task_that_only_looks_looks():
-    assert typed("--dry", "look") == 0
+@pytest.mark.parametrize("task", ["look", "of-an-earlier-version"])
+def test_a_read_only_task_runs(task):
+    assert typed("--dry", task) == 0
     assert done == ["look"]
 
 
@@ -116,7 +122,7 @@ def test_every_task_that_changes_hosts_has_a_dry_run():
     without = {
         name
         for name in tasks.task_names
-        if not (tasks[name].only_looks or tasks[name].has_dry_run or name.startswith("lab."))
+        if not (tasks[name].read_only or tasks[name].has_dry_run or name.startswith("lab."))
     }
     assert without == set(NO_HOST_CHANGES)
 

@@ -9,16 +9,17 @@ import pytest
 
 from overweave.cli.collection import collect
 from overweave.cli.executor import FleetContext, cluster_task
-from overweave.cli.options import HELP, LOCKED_HOSTS, PROOF_FILES, OptionGroup
+from overweave.cli.options import CHECKING, HELP, Options
 
 ROOT = Path(__file__).parents[3]
 CONTEXT = FleetContext(fabric.Config(), task_name="task", host_names=(), remainder="", own_ssh_config=False)
 calls: list[dict[str, object]] = []
 
 
-@cluster_task(positional=["host"], help={"yes": "its own words"})
-def task(c, host, hosts: OptionGroup = LOCKED_HOSTS, yes: bool = False, files: OptionGroup = PROOF_FILES):
-    calls.append({"host": host, "yes": yes, **hosts, **files})
+@cluster_task(help={"yes": "its own words"})
+def task(c, host, options: Options = CHECKING, yes: bool = False):
+    assert options.task == "task"
+    calls.append({"host": host, "yes": yes} | {name: getattr(options, name) for name in options.names})
 
 
 DEFAULTS = {
@@ -28,9 +29,6 @@ DEFAULTS = {
     "accept_new_host_keys": False,
     "wait_lock": 0.0,
     "json": None,
-    "junit": None,
-    "prometheus": None,
-    "html": None,
 }
 
 
@@ -41,7 +39,6 @@ DEFAULTS = {
         ((), {"inventory": "a.yml", "yes": True}, {"inventory": "a.yml", "yes": True}),
         (("a.yml",), {}, {"inventory": "a.yml"}),
         ((), {"wait_lock": 5.0, "json": "-"}, {"wait_lock": 5.0, "json": "-"}),
-        ((), {"hosts": LOCKED_HOSTS.replace(inventory="a.yml")}, {"inventory": "a.yml"}),
     ],
 )
 def test_a_program_gives_them_one_by_one(args, kwargs, given):
@@ -57,7 +54,7 @@ def test_one_that_the_task_does_not_have_is_refused():
 
 def test_each_is_an_option_with_its_help():
     options = {argument.names[0]: argument for argument in task.get_arguments()}
-    assert [*options][:4] == ["host", "inventory", "accept-new-host-keys", "wait-lock"]
+    assert [*options][:4] == ["host", "inventory", "accept-new-host-keys", "json"]
     assert (options["wait-lock"].kind, options["wait-lock"].help) == (float, HELP["wait-lock"])
     assert options["yes"].help == "its own words"
     assert "vagrant" in options

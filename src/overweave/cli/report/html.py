@@ -12,11 +12,12 @@ from base64 import b64encode
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from hashlib import sha256
+from importlib import resources
 from typing import Any
 
 from overweave import __version__
 from overweave.core.printable import one_line
-from overweave.core.render import render, script
+from overweave.core.render import fill
 from overweave.overlay.proof.matrix import UNDERLAY, Cause, Cell, Matrix, Pair, Verdict
 
 from .numbers import finite, loss, trip
@@ -30,9 +31,9 @@ WHOLE, WORST = 100, 40
 
 def html(result: Matrix, at: datetime) -> str:
     """The whole page. ``at`` is when the proof ended."""
-    style, code = script("proof.css"), "".join(script(f"proof-{part}.js") for part in PARTS)
-    return render(
-        "proof.html.j2",
+    style, code = page_file("proof.css"), "".join(page_file(f"proof-{part}.js") for part in PARTS)
+    return fill(
+        page_file("proof.html.j2"),
         policy=f"default-src 'none'; script-src {_hash(code)}; style-src {_hash(style)}; img-src data:; "
         "base-uri 'none'; form-action 'none'",
         style=style,
@@ -144,3 +145,7 @@ def _cause_data(cause: Cause, numbers: Mapping[str, int]) -> dict[str, Any]:
         "count": len(cause.pairs),
         "pairs": [[numbers[a], numbers[b]] for a, b in cause.pairs if a in numbers and b in numbers],
     }
+
+
+def page_file(name: str) -> str:
+    return (resources.files(__package__) / "page" / name).read_text(encoding="utf-8")

@@ -13,10 +13,11 @@ from typing import Any
 
 from overweave.core.not_asked import NotAsked
 from overweave.core.printable import lines, one_line
-from overweave.core.render import render
+from overweave.core.render import fill
 from overweave.overlay.proof.matrix import Matrix
 
 from . import data, junit, not_asked, prometheus, svg
+from .html import page_file
 
 PROVING = ("validate-overlay", "deploy-overlay")
 """Tasks whose JSON has the schema of a proof."""
@@ -71,8 +72,8 @@ def _tests(result: NoResult) -> str:
 
 
 def _page(result: NoResult) -> str:
-    return render(
-        "no-result.html.j2",
+    return fill(
+        page_file("no-result.html.j2"),
         network=escape(one_line(result.network)),
         about=escape(_about(result)),
         message=escape(lines(result.message)),

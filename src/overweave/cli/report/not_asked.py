@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from rich.console import RenderableType
@@ -25,3 +25,9 @@ def lines(missing: NotAsked) -> Iterator[RenderableType]:
 def data(missing: NotAsked) -> dict[str, Any]:
     """The keys that every read-only report has besides its own."""
     return {"not_asked": [{"host": host, "why": why, "fix": fix} for host, why, fix in missing.lines()]}
+
+
+def added(values: Mapping[str, Any], missing: NotAsked) -> dict[str, Any]:
+    """A report with these keys. What the other hosts say is no verdict on the fleet."""
+    verdicts = {verdict: False for verdict in ("green", "healthy") if missing and verdict in values}
+    return {**values, **data(missing), **verdicts}

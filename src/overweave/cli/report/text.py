@@ -23,7 +23,7 @@ from overweave.overlay.restarts import told_of_deleted
 from overweave.overlay.status import State
 from overweave.remote import audit as audit_lines
 from overweave.remote.facts.audit_log import AuditLog, Entry
-from overweave.remote.steps import Plan, Step, WriteFile
+from overweave.remote.steps import Plan, RestartEngine, Step, WriteFile
 
 from .hanging import Hanging, hung
 from .summed_up import folded, listed, more, named, shortened, split, worst_first
@@ -47,10 +47,22 @@ def plan(result: Plan, order: Sequence[str]) -> RenderableType:
 
 def proof(result: Matrix) -> RenderableType:
     """The matrix, as wide as the terminal."""
-    # Here, and not above: a run with nothing to do shows no proof.
+    # Imported late: a run with nothing to do shows no proof.
     from .matrix import matrix
 
     return matrix(result, width())
+
+
+def interruptions(plan: Plan, *others: str) -> str:
+    """Says what the plan's restarts of engines stop, and ``others``; "" for nothing."""
+    stopped = []
+    for step in plan.steps:
+        if isinstance(step, RestartEngine):
+            stopped.append(f"the engine of {step.host}")
+            stopped += [f"{name} on {step.host}" for name in step.stops if name not in step.deletes]
+    if not (names := ", ".join([*stopped, *others])):
+        return ""
+    return " ".join([f"These stop for a moment: {names}.", *told_of_deleted(plan)])
 
 
 def _summary(result: Plan) -> Iterator[Text]:

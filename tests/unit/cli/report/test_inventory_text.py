@@ -12,7 +12,7 @@ import pytest
 import yaml
 from tests.golden.site import Site, inventory_of
 
-from overweave.cli.report.inventory import inventory as text_of
+from overweave.cli.report.new_inventory import inventory as text_of
 from overweave.core.model import Access, Fleet, Host, Tunnel
 from overweave.inventory import load
 from overweave.inventory.schema import schema
