@@ -11,8 +11,9 @@ from tests.contract.test_proof_agent import drop, running
 
 from overweave.core.parallel import Cancel
 from overweave.core.waiting import SystemClock
-from overweave.networks.trace.capture import Place, watch
+from overweave.networks.trace.capture import watch
 from overweave.networks.trace.echo import NOT_SENT, Count, Echo, send_echoes
+from overweave.networks.trace.model import Space
 from overweave.networks.trace.port import UDP, Port, PortCheck, send_datagrams
 from overweave.overlay.knocks import CLOSED, OPEN, Request, Spot, SynProbe, send_probes
 
@@ -126,7 +127,7 @@ def test_a_capture_sees_the_pings_plain_and_inside_vxlan(spaces, session, vteps)
         spaces[name].do("ip", "address", "add", own + prefix[0], "dev", "eth0", *prefix[1:])
         vxlan = f"ip link add vx0 index 77 up type vxlan id 256 local {own} remote {other} dstport 4789"
         spaces[name].do("sh", "-c", f"{vxlan} && ip address add 10.98.7.{n}/24 dev vx0")
-    place, link = Place(TWO, OWN, 1), int(spaces[TWO].do("cat", "/sys/class/net/eth0/ifindex"))
+    place, link = Space(TWO, "own", "", 1), int(spaces[TWO].do("cat", "/sys/class/net/eth0/ifindex"))
     capture = watch(
         spaces,
         (place,),

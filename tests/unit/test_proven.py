@@ -99,7 +99,7 @@ def test_a_network_that_nothing_on_a_worker_uses_is_there_all_the_same():
     site = deployed(inventory_of(3, backend="swarm", swarm={"managers": 1}, store={}))
     site.shared["store"] = ["overlay", "swarm", ["10.213.0.0/16"], {}]
     fleet = replace(site.fleet, network=replace(site.fleet.network, name="store"))
-    assert [proof_place._overlay_on(site.facts(), name, "store") is None for name in fleet.names] == [
+    assert [site.facts().hosts[name].network("store") is None for name in fleet.names] == [
         False,
         True,
         True,

@@ -7,7 +7,6 @@ packets in clear ``saw HOST gossip TYPE`` or ``saw HOST vxlan VNI FRAME``: see `
 from __future__ import annotations
 
 import itertools
-import os
 import socket
 
 from .capture import (
@@ -34,6 +33,7 @@ from .capture import (
     packet_socket,
     to_port,
 )
+from .commands import run
 from .loop import Loop
 from .protocol import report
 from .sockets import received
@@ -81,10 +81,11 @@ def second_interfaces(links: str, tunnel: str) -> list[int]:
     """The indexes, in the output of `ip -o -d link`, of the tunnel and of the ports of bonds and bridges. A
     packet that leaves there was counted at another interface."""
     return [
-        int(index[:-1])
-        for index, name, *words in map(str.split, links.splitlines())
-        if name[:-1].partition("@")[0] == tunnel
-        or any(w.endswith("_slave") and w != "vrf_slave" for w in words)
+        int(words[0][:-1])
+        for words in map(str.split, links.splitlines())
+        if len(words) > 2 and words[0][:-1].isdigit()
+        if words[1][:-1].partition("@")[0] == tunnel
+        or any(w.endswith("_slave") and w != "vrf_slave" for w in words[2:])
     ]
 
 
@@ -113,8 +114,10 @@ def filters(
 
 def main(token: str, port: str, vnis: str, tunnel_port: str, tunnel: str, *peers: str) -> None:
     """``vnis`` are separated by commas. ``tunnel_port`` is 0 where the engines encrypt with ESP."""
-    with os.popen("ip -o -d link 2>/dev/null") as links:  # noqa: S605
-        skipped = second_interfaces(links.read(), tunnel)
+    try:
+        skipped = second_interfaces(run("ip", "-o", "-d", "link"), tunnel)
+    except OSError as e:
+        return report(token, "failed", f"ip link: {e}")
     wanted = filters(
         int(port), [int(vni) for vni in vnis.split(",") if vni], int(tunnel_port), peers, skipped
     )

@@ -84,10 +84,10 @@ def judge_probes(
         return Verdict(False, "no answer")
     if lost:
         return Verdict(False, "some calls get no answer" + (f", and none reaches {missed}" if missed else ""))
-    if astray := [probe for probe in probes if probe.task not in tasks and (probe.task or not blind)]:
-        if all(probe.answer == CLOSED for probe in astray):
+    if misdirected := [probe for probe in probes if probe.task not in tasks and (probe.task or not blind)]:
+        if all(probe.answer == CLOSED for probe in misdirected):
             return Verdict(False, "calls are refused before they reach a task")
-        if all(is_ipv6(probe.source) and not probe.task for probe in astray):
+        if all(is_ipv6(probe.source) and not probe.task for probe in misdirected):
             return NotChecked(detail=ENGINE_ANSWERS)
         return Verdict(False, "something else than the task answers")
     if listens and (closed := [probe for probe in probes if probe.answer == CLOSED]):

@@ -26,7 +26,7 @@ REFUSED_BY = {
 
 
 def vxlan(at: Switch, far: Switch, network: Network, *, first: bool) -> Hop:
-    """The device that packs frames (``first``) or unpacks them."""
+    """The device that encapsulates frames (``first``) or decapsulates them."""
     what = (
         "packs the frame into UDP, marked with the network's VNI"
         if first
@@ -66,10 +66,8 @@ def neighbour(at: Switch, target: End) -> Hop:
         )
     elif entries[0].mac != mac:
         problems.append(Problem(f"the entry says {entries[0].mac}, but {target.label} has {mac}", fix))
-    shows = (
-        [f"{n.mac}", "permanent" if n.permanent else "learned"] if (n := next(iter(entries), None)) else []
-    )
-    return Hop(Kind.NEIGHBOUR, at.space, address, what, tuple(shows), tuple(problems))
+    shows = (entries[0].mac, "permanent" if entries[0].permanent else "learned") if entries else ()
+    return Hop(Kind.NEIGHBOUR, at.space, address, what, shows, tuple(problems))
 
 
 def forwarding(at: Switch, target: End, vtep: str, known: Mapping[str, str]) -> Hop:
@@ -80,21 +78,17 @@ def forwarding(at: Switch, target: End, vtep: str, known: Mapping[str, str]) -> 
     matching = [entry for entry in entries if entry.mac == mac and entry.vtep]
     vteps = sorted({entry.vtep for entry in matching})
     wrong = [v for v in vteps if v not in target.side.addresses and v != vtep]
-    device = _device(at)
+    fix = enter(at.space, f"bridge fdb replace {mac} dev {_device(at)} dst {vtep} self permanent")
     problems = []
     if not vteps:
-        fix = enter(at.space, f"bridge fdb replace {mac} dev {device} dst {vtep} self permanent")
         problems.append(Problem(f"there is no entry for {mac}: the frame has nowhere to go", fix))
     elif wrong:
         leads = ", ".join(f"{v} ({known[v]})" if v in known else v for v in wrong)
         seen = f"the entry points to {leads}, but {target.container.name} is on {target.side.host} ({vtep})"
-        if len(vteps) == len(wrong):
-            fix = enter(at.space, f"bridge fdb replace {mac} dev {device} dst {vtep} self permanent")
-        else:
-            fix = enter(at.space, f"bridge fdb del {mac} dev {device} dst {wrong[0]} self")
+        if len(vteps) > len(wrong):
+            fix = enter(at.space, f"bridge fdb del {mac} dev {_device(at)} dst {wrong[0]} self")
         problems.append(Problem(seen, fix))
     elif not any(entry.permanent for entry in matching):
-        fix = enter(at.space, f"bridge fdb replace {mac} dev {device} dst {vtep} self permanent")
         seen = "the entry was learned from a packet and expires after minutes; the engine made none"
         problems.append(Problem(seen, fix))
     shows = [f"-> {v} ({known[v]})" if v in known else f"-> {v}" for v in vteps]
@@ -133,8 +127,7 @@ def arriving(at: Switch, sender: str, vtep: str) -> Hop:
     side = at.side
     space = own_space(side)
     what = f"the interface of {side.host}: its kernel takes UDP {side.port} for the vxlan device"
-    links = side.own.links if side.own else ()
-    link = next((x for x in links if vtep in plain(_of_family(x, vtep))), None)
+    link = next((x for x in side.links if vtep in plain(_of_family(x, vtep))), None)
     if link is None:
         seen = f"{side.host} does not have the address {vtep} that its engine advertises"
         fix = "deploy with the right `advertise` for it in the inventory"
@@ -166,9 +159,8 @@ def dropped(
     except ValueError:
         return
     own_address, other = (source, target) if outgoing else (target, source)
-    links = side.own.links if side.own else ()
     own = next(
-        (a for x in links for a in _of_family(x, source) if plain((a,)) == (own_address,)), own_address
+        (a for x in side.links for a in _of_family(x, source) if plain((a,)) == (own_address,)), own_address
     )
     for drop in drops(side.firewall.tables, packet):
         if drop.certain:

@@ -10,9 +10,9 @@ from overweave.core.model import VXLAN_OVERHEAD
 
 from . import between_hosts, through_tunnel
 from . import on_host as local
-from .capture import Capture, Place, Sight
+from .capture import Capture, Sight
 from .echo import Echo
-from .ends import OWN, End, Switch, enter, switch
+from .ends import End, Switch, enter, switch
 from .model import Hop, Kind, Network, Problem, Sighting, Space, Trace, Way
 
 HOW_LOST = {
@@ -74,21 +74,21 @@ def _underlay(near: Switch, far: Switch) -> list[Hop]:
     if near.side.tunnel.settings or far.side.tunnel.settings:
         return through_tunnel.hops(near, far)
     vtep = far.side.vtep
-    way = near.side.routes.get(vtep)
-    sender = way.source if way and way.source else near.side.vtep
+    route = near.side.routes.get(vtep)
+    sender = route.source if route and route.source else near.side.vtep
     return [between_hosts.leaving(near.side, far.side, vtep), between_hosts.arriving(far, sender, vtep)]
 
 
 def narrow(hops: Iterable[Hop]) -> Iterable[Hop]:
     """The hops, with a problem at each whose MTU is smaller than the packets of the first interface."""
-    carried, begin = 0, ""
+    largest, begin = 0, ""
     for hop in hops:
-        if not carried and hop.kind is Kind.INTERFACE:
-            carried, begin = hop.mtu, hop.name
-        need = carried + hop.overhead
-        if hop.mtu and carried and hop.mtu < need:
+        if not largest and hop.kind is Kind.INTERFACE:
+            largest, begin = hop.mtu, hop.name
+        need = largest + hop.overhead
+        if hop.mtu and largest and hop.mtu < need:
             overhead = f" and {hop.overhead} bytes around them" if hop.overhead else ""
-            seen = f"MTU {hop.mtu}: {begin} sends up to {carried} bytes{overhead}; large packets die here"
+            seen = f"MTU {hop.mtu}: {begin} sends up to {largest} bytes{overhead}; large packets die here"
             yield hop.with_problem(Problem(seen, _mtu_remedy(hop, need)))
         else:
             yield hop
@@ -110,14 +110,10 @@ def size_of(end: End) -> int:
     return max(SMALL, min(end.link.mtu, 65000)) if end.link else 1400
 
 
-def place_of(space: Space) -> Place:
-    return Place(space.host, space.path or OWN, space.inode)
-
-
-def places(trace: Trace) -> tuple[Place, ...]:
+def places(trace: Trace) -> tuple[Space, ...]:
     """All namespaces on the forward path, to watch."""
     hops = trace.there.hops if trace.there else ()
-    return tuple(dict.fromkeys(place_of(hop.space) for hop in hops if hop.wire and hop.space.inode))
+    return tuple(dict.fromkeys(hop.space for hop in hops if hop.wire and hop.space.inode))
 
 
 def with_echoes(trace: Trace, echo: Echo, back: Echo) -> Trace:
@@ -145,79 +141,54 @@ def with_capture(trace: Trace, capture: Capture, port: int) -> Trace:
     """The trace with the packets that each hop saw. If packets were lost and nothing else is wrong, the first
     hop that did not see them gets a problem. ``capture`` has the requests on the forward path, and their
     replies."""
-    route, back = trace.there, trace.back
-    if route is None or back is None or route.echo is None:
+    there, back = trace.there, trace.back
+    if there is None or back is None or (echo := there.echo) is None:
         return trace
-    notes = tuple(
-        f"{place.host}: {place.path} was not watched: {why}" for place, why in capture.failed.items()
+    notes = (
+        f"{space.host}: {space.path or space.name} was not watched: {why}"
+        for space, why in capture.failed.items()
     )
-    lost_size = 0 if not route.echo.answered or route.echo.whole else route.echo.size
-    seen_there = [_with_seen(hop, capture) for hop in route.hops]
-    trace = replace(
-        trace, there=replace(route, hops=tuple(seen_there)), captured=True, notes=(*trace.notes, *notes)
-    )
-    if route.echo.whole or trace.broken:
+    there = replace(there, hops=tuple(_with_seen(hop, capture) for hop in there.hops))
+    trace = replace(trace, there=there, captured=True, notes=(*trace.notes, *notes))
+    if echo.whole or trace.broken:
         return trace
-    lost = _first_without(route.hops, capture, reply=False, size=lost_size)
-    if lost is not None:
-        at, before = lost
-        seen_there[at] = seen_there[at].with_problem(_lost(route.hops, at, before, port, "request"))
-        return replace(trace, there=replace(route, hops=tuple(seen_there)))
-    lost = _first_without(back.hops, capture, reply=True, size=lost_size)
-    if lost is None:
-        return trace
-    at, before = lost
-    changed = list(back.hops)
-    changed[at] = changed[at].with_problem(_lost(back.hops, at, before, port, "reply"))
-    return replace(trace, back=replace(back, hops=tuple(changed)))
+    size = echo.size if echo.answered else 0
+    if lost := _with_loss(there, capture, port, reply=False, size=size):
+        return replace(trace, there=lost)
+    return replace(trace, back=_with_loss(back, capture, port, reply=True, size=size) or back)
 
 
 def _with_seen(hop: Hop, capture: Capture) -> Hop:
-    place = place_of(hop.space)
-    if not hop.wire or place in capture.failed:
+    if not hop.wire or hop.space in capture.failed:
         return hop
-    requests = capture.seen(place, hop.index, reply=False)
-    replies = capture.seen(place, hop.index, reply=True)
-    on_host = [s.seconds for s in capture.sights if s.place.host == place.host and not s.reply]
-    start = min(on_host, default=0.0)
-
-    def after(sights: tuple[Sight, ...]) -> float | None:
-        return min((s.seconds - start for s in sights), default=0.0) * 1000 if sights else None
-
-    sight = next(iter((*requests, *replies)), None)
-    return replace(
-        hop,
-        seen=Sighting(
-            requests=len(requests),
-            replies=len(replies),
-            request_after=after(requests),
-            reply_after=after(replies),
-            length=sight.length if sight else 0,
-            ttl=sight.ttl if sight else 0,
-            outer=sight.outer if sight else "",
-        ),
+    requests, replies = (capture.seen(hop.space, hop.index, reply=reply) for reply in (False, True))
+    start = min(
+        (s.seconds for s in capture.sights if s.space.host == hop.space.host and not s.reply), default=0.0
     )
 
+    def after(sights: tuple[Sight, ...]) -> float | None:
+        return min(s.seconds - start for s in sights) * 1000 if sights else None
 
-def _first_without(
-    path_hops: tuple[Hop, ...], capture: Capture, *, reply: bool, size: int
-) -> tuple[int, int | None] | None:
-    """The first hop that did not see the packet, and the last one before it that did. None if all saw it.
-    ``size``: only packets of this length count."""
-    before = None
-    for at, hop in enumerate(path_hops):
-        if not hop.wire or place_of(hop.space) in capture.failed:
+    first = next(((s.length, s.ttl, s.outer) for s in (*requests, *replies)), (0, 0, ""))
+    return replace(hop, seen=Sighting(len(requests), len(replies), after(requests), after(replies), *first))
+
+
+def _with_loss(path: Way, capture: Capture, port: int, *, reply: bool, size: int) -> Way | None:
+    """The path with a problem at the first hop that did not see the packet; None if all saw it. ``size``:
+    only packets of this length count."""
+    last = None
+    for at, hop in enumerate(path.hops):
+        if not hop.wire or hop.space in capture.failed:
             continue
-        sights = capture.seen(place_of(hop.space), hop.index, reply=reply)
-        if not [s for s in sights if not size or s.length == size]:
-            return at, before
-        before = at
+        if not any(size in (0, sight.length) for sight in capture.seen(hop.space, hop.index, reply=reply)):
+            lost = hop.with_problem(_lost(hop, last, port, "reply" if reply else "request"))
+            return replace(path, hops=(*path.hops[:at], lost, *path.hops[at + 1 :]))
+        last = hop
     return None
 
 
-def _lost(path_hops: tuple[Hop, ...], at: int, before: int | None, port: int, what: str) -> Problem:
-    hop = path_hops[at]
-    if before is None:
+def _lost(hop: Hop, last: Hop | None, port: int, what: str) -> Problem:
+    if last is None:
         if what == "request":
             return Problem(
                 f"no request left by {hop.name}: nobody answered its ARP request, or a filter dropped it",
@@ -228,7 +199,6 @@ def _lost(path_hops: tuple[Hop, ...], at: int, before: int | None, port: int, wh
             "its return route leads elsewhere",
             f"`nsenter --net={hop.space.path} sh -c 'ip route; iptables -S'` on {hop.space.host}",
         )
-    last = path_hops[before]
     seen = f"the {what} was seen at {last.name} ({last.space.host}) but did not arrive here"
     if hop.kind is Kind.UNDERLAY and last.kind is Kind.UNDERLAY:
         fix = BETWEEN_HOSTS

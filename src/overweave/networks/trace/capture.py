@@ -15,6 +15,8 @@ from overweave.core.protocols import Clock, Reader
 from overweave.overlay.agent_stages import BYE, READY, StagedReport, reaches
 from overweave.remote.agent import Program
 
+from .model import Space
+
 SECONDS = 30
 """After this time a program ends by itself, should the connection be lost."""
 READY_SECONDS, BYE_SECONDS = 5.0, 3.0
@@ -25,21 +27,12 @@ _SAW = re.compile(
 
 
 @dataclass(frozen=True)
-class Place:
-    """A namespace to watch: ``path`` leads to it on the host, ``inode`` tells it from others."""
-
-    host: str
-    path: str
-    inode: int
-
-
-@dataclass(frozen=True)
 class Sight:
     """The packet on an interface, whose ``index`` is that of the link in its namespace. ``seconds`` come from
     the host's clock. ``length`` is that of the inner packet in bytes. ``outer`` describes the VXLAN packet
     around it, "" for none."""
 
-    place: Place
+    space: Space
     index: int
     reply: bool
     seconds: float
@@ -53,15 +46,15 @@ class Capture:
     """``failed`` says why a namespace could not be watched."""
 
     sights: tuple[Sight, ...]
-    failed: Mapping[Place, str] = field(default_factory=dict)
+    failed: Mapping[Space, str] = field(default_factory=dict)
 
-    def seen(self, place: Place, index: int, *, reply: bool) -> tuple[Sight, ...]:
-        return tuple(s for s in self.sights if (s.place, s.index, s.reply) == (place, index, reply))
+    def seen(self, space: Space, index: int, *, reply: bool) -> tuple[Sight, ...]:
+        return tuple(s for s in self.sights if (s.space, s.index, s.reply) == (space, index, reply))
 
 
 @dataclass
 class Report(StagedReport):
-    place: Place
+    space: Space
     sights: list[Sight] = field(default_factory=list)
 
     def read_result(self, words: list[str]) -> None:
@@ -69,13 +62,13 @@ class Report(StagedReport):
             _, index, seconds, kind, length, ttl, *vxlan = words
             outer = "{} -> {}, VNI {}".format(*vxlan) if vxlan else ""
             self.sights.append(
-                Sight(self.place, int(index), kind == "reply", float(seconds), int(length), int(ttl), outer)
+                Sight(self.space, int(index), kind == "reply", float(seconds), int(length), int(ttl), outer)
             )
 
 
 def watch(
     readers: Mapping[str, Reader],
-    places: tuple[Place, ...],
+    spaces: tuple[Space, ...],
     during: Callable[[], None],
     *,
     token: str,
@@ -83,39 +76,39 @@ def watch(
     clock: Clock,
     cancel: Cancel,
 ) -> Capture:
-    """Watch all places while ``during`` runs. ``port`` is VXLAN's (UDP).
+    """Watch all ``spaces`` while ``during`` runs. ``port`` is VXLAN's (UDP).
 
     Raises `Refused` if a host has no Python, and `ConnectionProblem`.
     """
-    reports = {place: Report(place) for place in places}
-    programs: dict[Place, Program[Report]] = {}
+    reports = {space: Report(space) for space in spaces}
+    programs: dict[Space, Program[Report]] = {}
 
-    def start(place: Place) -> None:
-        host, report = readers[place.host], reports[place]
-        programs[place] = Program(
-            host, "trace_capture", token, (port,), report, seconds=SECONDS, namespace=place.path
+    def start(space: Space) -> None:
+        host, report = readers[space.host], reports[space]
+        programs[space] = Program(
+            host, "trace_capture", token, (port,), report, seconds=SECONDS, namespace=space.path
         )
-        if not reaches(programs[place], READY, READY_SECONDS, clock, cancel):
+        if not reaches(programs[space], READY, READY_SECONDS, clock, cancel):
             report.failed = report.failed or "the program that watches did not start"
-        if programs[place].no_python:
+        if programs[space].no_python:
             raise Refused(
                 "--capture needs Python 3.8 or later, which is missing",
-                host=place.host,
+                host=space.host,
                 hint="install python3, or leave --capture out",
             )
 
-    def stop(place: Place) -> None:
-        programs[place].tell(["end"])
-        reaches(programs[place], BYE, BYE_SECONDS, clock, cancel)
+    def stop(space: Space) -> None:
+        programs[space].tell(["end"])
+        reaches(programs[space], BYE, BYE_SECONDS, clock, cancel)
 
     try:
-        each(places, start, cancel=cancel).all()
+        each(spaces, start, cancel=cancel).all()
         during()
-        each(places, stop, cancel=cancel).all()
+        each(spaces, stop, cancel=cancel).all()
     finally:
         for program in programs.values():
             program.close()
     return Capture(
         tuple(sight for report in reports.values() for sight in report.sights),
-        {place: report.failed for place, report in reports.items() if report.failed},
+        {space: report.failed for space, report in reports.items() if report.failed},
     )

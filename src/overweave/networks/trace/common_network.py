@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from overweave.core.errors import UsageError
 from overweave.core.printable import one_line
 from overweave.remote.facts.containers import ContainerFact, Endpoint
@@ -22,7 +24,7 @@ def common(source: ContainerFact, target: ContainerFact, wanted: str = "") -> tu
     for end, other in ((source, target), (target, source)):
         if stopped := no_network(end, other, both):
             return stopped
-    if _owner(source) == _owner(target) and source.host == target.host:
+    if (source.host, source.shares or source.name) == (target.host, target.shares or target.name):
         return Stopped(
             f"{source.name} and {target.name} share one sandbox: they reach each other at 127.0.0.1",
             "nothing is between them that could be followed",
@@ -31,15 +33,17 @@ def common(source: ContainerFact, target: ContainerFact, wanted: str = "") -> tu
     shared = tuple(e for e in source.endpoints if e.network_id in target_networks)
     if not shared:
         return _apart(source, target)
-    if wanted:
-        chosen = tuple(e for e in shared if e.network == wanted)
-        if not chosen:
-            raise UsageError(
-                f"--network {one_line(wanted, 60)}: {source.name} and {target.name} are not both on it",
-                hint=f"they share {', '.join(e.network for e in shared)}",
-            )
+    return only(wanted, shared, source.name, target.name)
+
+
+def only(wanted: str, shared: Sequence[Endpoint], source: str, target: str) -> tuple[Endpoint, ...]:
+    """Those on the network ``wanted``, all for "". Raises `UsageError` if there is none."""
+    if chosen := tuple(e for e in shared if wanted in ("", e.network)):
         return chosen
-    return shared
+    raise UsageError(
+        f"--network {one_line(wanted, 60)}: {source} and {target} are not both on it",
+        hint=f"they share {', '.join(e.network for e in shared)}",
+    )
 
 
 def networks_of_both(source: ContainerFact, target: ContainerFact) -> tuple[tuple[str, str], ...]:
@@ -60,10 +64,6 @@ def unknown_driver(source: ContainerFact, target: ContainerFact, network: str, d
         f"a trace follows networks with the drivers {' and '.join(FOLLOWED)}",
         networks_of_both(source, target),
     )
-
-
-def _owner(end: ContainerFact) -> str:
-    return end.shares or end.name
 
 
 def no_network(end: ContainerFact, other: ContainerFact, both: tuple[tuple[str, str], ...]) -> Stopped | None:

@@ -12,9 +12,6 @@ from overweave.remote.facts.namespaces import FOLDER, Link, Namespace
 from .facts import Side
 from .model import Hop, Kind, Network, Problem, Space
 
-OWN = "/proc/self/ns/net"
-"""The host's own namespace, for a program of the host."""
-
 TUNNELS = frozenset(
     {"tun", "wireguard", "ovpn", "ovpn-dco", "ppp", "xfrm", "vti", "gre", "gretap", "ipip", "ip6tnl", "sit"}
 )
@@ -74,30 +71,22 @@ def own_space(side: Side) -> Space:
 
 
 def sandbox_space(end: End) -> Space:
-    namespace = end.sandbox
-    return Space(
-        end.side.host,
-        f"sandbox of {end.container.name}",
-        end.container.sandbox,
-        namespace.inode if namespace else 0,
-    )
+    inode = end.sandbox.inode if end.sandbox else 0
+    return Space(end.side.host, f"sandbox of {end.container.name}", end.container.sandbox, inode)
 
 
 def switch(side: Side, network: Network, endpoint: Endpoint) -> Switch:
     """A network with several subnets has several bridges: take the one for this container's ``endpoint``."""
     if network.driver != "overlay":
-        links = side.own.links if side.own else ()
-        gateways = (b.name for b in links if b.kind == "bridge" and endpoint.gateway in plain(b.addresses))
+        gateways = (
+            b.name for b in side.links if b.kind == "bridge" and endpoint.gateway in plain(b.addresses)
+        )
         return Switch(side, own_space(side), side.own, next(gateways, f"br-{network.id[:12]}"))
     namespace = side.overlay
-    name = f"{namespace.name}" if namespace else f"of {network.name}"
-    space = Space(
-        side.host,
-        f"overlay {name}",
-        f"{FOLDER}/{namespace.name}" if namespace else "",
-        namespace.inode if namespace else 0,
-    )
-    bridges = [link for link in namespace.links if link.kind == "bridge"] if namespace else []
+    if namespace is None:
+        return Switch(side, Space(side.host, f"overlay of {network.name}", "", 0), None, "br0")
+    space = Space(side.host, f"overlay {namespace.name}", f"{FOLDER}/{namespace.name}", namespace.inode)
+    bridges = [link for link in namespace.links if link.kind == "bridge"]
     of_subnet = (b for b in bridges if any(_within(endpoint.address, a) for a in b.addresses))
     bridge = next(of_subnet, None) or (bridges[0] if bridges else None)
     return Switch(side, space, namespace, bridge.name if bridge else "br0")

@@ -16,7 +16,7 @@ from overweave.remote.facts.containers import ContainerFact
 from overweave.remote.facts.docker_unit import query_engine_process
 from overweave.remote.facts.engine import parse_daemon_json
 from overweave.remote.facts.firewall import Firewall
-from overweave.remote.facts.namespaces import HOST, Namespace
+from overweave.remote.facts.namespaces import HOST, Link, Namespace
 from overweave.remote.facts.parsing import ip, ipv4, reading_answer
 from overweave.remote.facts.question import Question, ask_all
 from overweave.remote.facts.swarm import certificate
@@ -50,12 +50,19 @@ class Side:
     firewall: Firewall = field(default_factory=lambda: Firewall(None, ()))
     tunnel: TunnelFacts = field(default_factory=TunnelFacts)
     below: Mapping[str, RouteTo] = field(default_factory=dict)
+    uses_store: bool = False
+
+    @property
+    def links(self) -> Sequence[Link]:
+        """Of the host's own namespace."""
+        return self.own.links if self.own else ()
 
     @property
     def addresses(self) -> frozenset[str]:
         """All addresses of the host itself."""
-        links = self.own.links if self.own else ()
-        return frozenset(a.partition("/")[0] for link in links for a in (*link.addresses, *link.addresses6))
+        return frozenset(
+            a.partition("/")[0] for link in self.links for a in (*link.addresses, *link.addresses6)
+        )
 
     @property
     def port(self) -> int:
@@ -99,6 +106,7 @@ def gather_ends(reader: Reader, ends: Sequence[ContainerFact], network_id: str) 
         overlay=namespaces.newest(spaces, network_id) if overlay else None,
         sandboxes={id: spaces[path] for id, path in paths.items() if path in spaces},
         vtep=vtep or ip(reader.reached_at),
+        uses_store=bool(flag_or_setting),
     )
 
 

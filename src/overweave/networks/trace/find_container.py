@@ -36,21 +36,21 @@ def choose(word: str, listed: Sequence[Listed], silent: Mapping[str, str]) -> Li
     if matching:
         names = [f"{container.host}:{container.name}" for container in matching]
         raise UsageError(
-            f"'{_shortened(word)}' is ambiguous: {_some(names)}",
+            f"'{one_line(word, 60)}' is ambiguous: {_some(names)}",
             hint=f"say which one you mean, as in {names[0]}",
         )
     hosts = {container.host for container in listed} | set(silent)
     if host and host not in hosts:
         raise UsageError(
-            f"'{_shortened(word)}': there is no host {_shortened(host)} here",
-            hint=f"give a port as in `{_shortened(host)} --port {_shortened(name)}`"
+            f"'{one_line(word, 60)}': there is no host {one_line(host, 60)} here",
+            hint=f"give a port as in `{one_line(host, 60)} --port {one_line(name, 60)}`"
             if name.isdigit()
             else f"the hosts are {_some(sorted(hosts))}",
         )
     where = f" on {host}" if host else ""
     unknown = "".join(f"; {name} was not asked: {why}" for name, why in silent.items() if host in ("", name))
     raise UsageError(
-        f"there is no container '{_shortened(name)}'{where}{unknown}", hint=_nearest(name, among or listed)
+        f"there is no container '{one_line(name, 60)}'{where}{unknown}", hint=_nearest(name, among or listed)
     )
 
 
@@ -67,7 +67,3 @@ def _nearest(name: str, listed: Sequence[Listed]) -> str:
 def _some(names: Sequence[str]) -> str:
     more = f" and {len(names) - MANY} more" if len(names) > MANY else ""
     return ", ".join(names[:MANY]) + more
-
-
-def _shortened(text: str) -> str:
-    return one_line(text, 60)

@@ -18,7 +18,7 @@ from .common_network import FOLLOWED, unknown_driver
 from .echo import Echo
 from .ends import End
 from .facts import Side
-from .model import Network, Trace
+from .model import Network, Space, Trace
 
 
 def follow(
@@ -33,9 +33,10 @@ def follow(
         return replace(result, stopped=unknown_driver(ends[0], ends[1], network.name, network.driver))
     names = ", ".join(e.network for e in others)
     notes = (f"they also share {names}: --network NAME follows another",) if others else ()
-    result = replace(result, network=network.name, driver=network.driver, notes=notes)
+    uses_store = any(end.side.uses_store for end in pair)
+    result = replace(result, network=network.name, driver=network.driver, notes=notes, uses_store=uses_store)
     traced = _paths(session, result, pair, network)
-    session.progress("", "sending real packets, both ways" + (", and watching them" if watch else ""))
+    session.progress("", "sending real packets in both directions" + (", and watching them" if watch else ""))
     watched, echo_there, echo_back = _send_both(session, pair, places(traced) if watch else ())
     traced = with_echoes(traced, echo_there, echo_back)
     if traced.arrives and traced.broken:
@@ -60,15 +61,16 @@ def gather_ends(session: Session, ends: Sequence[ContainerFact], network_id: str
     """Ask the hosts of both ends twice: the question about routes needs the VTEPs in the first answers."""
     hosts = list(dict.fromkeys(end.host for end in ends))
 
-    def gather_ends(name: str) -> Side:
-        of_host = [end for end in ends if end.host == name]
-        return sides_of.gather_ends(session.hosts[name], of_host, network_id)
+    def gather_side(name: str) -> Side:
+        return sides_of.gather_ends(
+            session.hosts[name], [end for end in ends if end.host == name], network_id
+        )
 
     def gather_underlay(name: str) -> Side:
         peers = [sides[other].vtep for other in hosts if other != name]
         return sides_of.gather_underlay(session.hosts[name], sides[name], peers)
 
-    sides = each(hosts, gather_ends, cancel=session.cancel).all()
+    sides = each(hosts, gather_side, cancel=session.cancel).all()
     sides = each(hosts, gather_underlay, cancel=session.cancel).all()
     first, second = (
         End(container, endpoint, sides[container.host])
@@ -79,17 +81,17 @@ def gather_ends(session: Session, ends: Sequence[ContainerFact], network_id: str
 
 
 def _send_both(
-    session: Session, pair: tuple[End, End], watched: tuple[capture.Place, ...]
+    session: Session, pair: tuple[End, End], watched: tuple[Space, ...]
 ) -> tuple[Capture | None, Echo, Echo]:
-    """Send echo requests in both directions. Those on the forward path are watched at the given places."""
+    """Send echo requests in both directions. Those on the forward path are captured in ``watched``."""
     first, second = pair
     token = secrets.token_hex(8)
     if not watched:
-        ways = {True: (first, second), False: (second, first)}
-        sent = each(
-            ways, lambda outbound: _send(session, *ways[outbound], token), cancel=session.cancel
-        ).all()
-        return None, sent[True], sent[False]
+        ends = (pair, pair[::-1])
+        there, back = (
+            each((0, 1), lambda n: _send(session, *ends[n], token), cancel=session.cancel).all().values()
+        )
+        return None, there, back
     answers: list[Echo] = []
     captured = capture.watch(
         session.hosts,

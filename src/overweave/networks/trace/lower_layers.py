@@ -25,17 +25,17 @@ ENTRIES = (Kind.NEIGHBOUR, Kind.FORWARDING)
 
 def with_cause(session: Session, trace: Trace) -> Trace:
     """The trace with the fault that doctor and the proof name for its two hosts, if there is one."""
-    hosts = tuple(dict.fromkeys(hop.space.host for way in trace.ways for hop in way.hops))
-    if trace.driver != "overlay" or len(hosts) < 2 or all(way.arrives for way in trace.ways):
+    hosts = tuple(dict.fromkeys(hop.space.host for path in trace.ways for hop in path.hops))
+    if trace.driver != "overlay" or len(hosts) < 2 or all(path.arrives for path in trace.ways):
         return trace
     # A copy: a host that is left out from here on has still taken part in the trace.
     session = replace(session)
     try:
-        facts = _gather(session)
+        facts = _without_engines(session) if trace.uses_store else session.look(lambda: gather_facts(session))
     except (Refused, UsageError):
         # A trace also works on hosts that don't make one fleet.
         return trace
-    dead = any(way.echo and not way.echo.answered for way in trace.ways)
+    dead = any(path.echo and not path.echo.answered for path in trace.ways)
     outage = Outage.DATA if dead else Outage.SIZE
     if trace.broken and trace.broken.kind in ENTRIES:
         outage |= Outage.CONTROL
@@ -45,26 +45,23 @@ def with_cause(session: Session, trace: Trace) -> Trace:
     if cause is None:
         return trace
     there, back = (
-        way and _with_remedy(way, f"on {cause.where}: {cause.fix}") for way in (trace.there, trace.back)
+        path and _with_remedy(path, f"on {cause.where}: {cause.fix}") for path in (trace.there, trace.back)
     )
     return replace(trace, there=there, back=back, cause=cause)
 
 
-def _gather(session: Session) -> FleetFacts:
-    """An engine that is cut off from its store hangs, and its unit has all that the checks need. So only the
-    engines of a swarm are asked."""
+def _without_engines(session: Session) -> FleetFacts:
+    """An engine that is cut off from its store hangs, and its unit has all that the checks need."""
     names = session.fleet.names
     hosts = each(names, lambda name: gather_host(session.hosts[name], HANGS), cancel=session.cancel).all()
-    if not any(host.uses_store for host in hosts.values()):
-        return session.look(lambda: gather_facts(session))
     return session.remember(FleetFacts(settle_tunnel(with_backend(session.fleet, hosts), hosts), hosts))
 
 
-def _with_remedy(way: Way, fix: str) -> Way:
+def _with_remedy(path: Way, fix: str) -> Way:
     hops = (
         replace(hop, problems=tuple(replace(problem, fix=fix) for problem in hop.problems))
         if hop.kind in ENTRIES
         else hop
-        for hop in way.hops
+        for hop in path.hops
     )
-    return replace(way, hops=tuple(hops))
+    return replace(path, hops=tuple(hops))

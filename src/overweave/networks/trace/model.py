@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from overweave.core.findings import Finding
@@ -15,8 +15,6 @@ from .port import PortCheck
 
 
 class Kind(StrEnum):
-    """The kind of a hop."""
-
     CONTAINER = "container"
     INTERFACE = "interface"
     VETH = "veth"
@@ -158,7 +156,7 @@ class Trace:
     """The paths ``there`` and ``back``. If there is none, they are None, and ``stopped`` says why. ``notes``
     are no faults. ``captured``: the packets on the forward path were watched. ``calls``: only to a service.
     ``alias``: if the target was named by one. ``port``: if one was given. ``cause``: the fault of a lower
-    layer that cuts the two hosts apart."""
+    layer that cuts the two hosts apart. ``uses_store``: one of their engines has a cluster store."""
 
     source: str
     target: str
@@ -167,28 +165,29 @@ class Trace:
     there: Way | None = None
     back: Way | None = None
     stopped: Stopped | None = None
-    notes: tuple[str, ...] = field(default=())
+    notes: tuple[str, ...] = ()
     captured: bool = False
     calls: Calls | None = None
     alias: Alias | None = None
     port: PortCheck | None = None
     cause: Finding | None = None
+    uses_store: bool = False
 
     @property
     def ways(self) -> Iterator[Way]:
-        yield from (way for way in (self.there, self.back) if way is not None)
+        yield from (path for path in (self.there, self.back) if path is not None)
 
     @property
     def broken(self) -> Hop | None:
         """The first broken hop, on the forward path or else on the return path."""
-        return next((way.broken for way in self.ways if way.broken), None)
+        return next((path.broken for path in self.ways if path.broken), None)
 
     @property
     def arrives(self) -> bool:
         """Whether real packets of all sizes were answered, in both directions."""
-        ways = tuple(self.ways)
+        paths = tuple(self.ways)
         called = self.calls is None or self.calls.verdict.ok
-        return self.stopped is None and called and bool(ways) and all(way.arrives for way in ways)
+        return self.stopped is None and called and bool(paths) and all(path.arrives for path in paths)
 
     @property
     def ok(self) -> bool:

@@ -12,23 +12,17 @@ from .model import Hop, Kind, Network, Problem
 
 
 def container(end: End, *, first: bool) -> Hop:
-    container_fact = end.container
-    shares = f", in the sandbox of {container_fact.shares}" if container_fact.shares else ""
+    fact = end.container
+    shares = f", in the sandbox of {fact.shares}" if fact.shares else ""
     what = (
-        f"a process with a network namespace of its own, its sandbox{shares}"
+        "a process with a network namespace of its own, its sandbox"
         if first
-        else f"the process that the packet is for{shares}"
+        else "the process that the packet is for"
     )
-    gone = Problem(
-        "its network namespace is gone", f"`docker restart {container_fact.name}` on {container_fact.host}"
-    )
+    gone = Problem("its network namespace is gone", f"`docker restart {fact.name}` on {fact.host}")
+    shows = (f"id {fact.id[:12]}", f"pid {fact.pid}", f"endpoint {end.endpoint.id[:12]}")
     return Hop(
-        Kind.CONTAINER,
-        sandbox_space(end),
-        container_fact.name,
-        what,
-        (f"id {container_fact.id[:12]}", f"pid {container_fact.pid}", f"endpoint {end.endpoint.id[:12]}"),
-        () if end.sandbox else (gone,),
+        Kind.CONTAINER, sandbox_space(end), fact.name, what + shares, shows, () if end.sandbox else (gone,)
     )
 
 
@@ -40,9 +34,7 @@ def interface(end: End, other: End, *, first: bool) -> Hop:
     if link is None:
         seen = f"no interface has the MAC {end.endpoint.mac} or the address {end.endpoint.address}"
         return Hop(Kind.INTERFACE, space, "(none)", what, (), (Problem(seen, again),))
-    problems = list(down(link, space))
-    if problems:
-        problems = [Problem(p.seen, f"{p.fix}; {again}, with its routes") for p in problems]
+    problems = [Problem(p.seen, f"{p.fix}; {again}, with its routes") for p in down(link, space)]
     if end.endpoint.address not in plain(link.addresses):
         existing = ", ".join(link.addresses) or "none"
         if not problems or link.addresses:

@@ -36,16 +36,14 @@ def trace(
     ``network`` chooses one if they share several. ``watch``: also watch the packets on each interface.
     ``port``: also try that. Changes nothing on the hosts. Raises `UsageError` for an unknown container.
     """
-    session.progress("", f"looking for {source} and {target} on {_count_hosts(session)}")
+    count = len(session.fleet.hosts)
+    session.progress("", f"looking for {source} and {target} on {count} host{'s' * (count > 1)}")
     listed, silent = _list_containers(session)
     if not matches(source, listed):
         source = by_service(session, source) or source
     first = _inspect(session, choose(source, listed, silent))
-    services = (
-        {}
-        if ":" in target or any(row.name == target for row in listed)
-        else to_service.known_services(session)
-    )
+    is_container = ":" in target or any(container.name == target for container in listed)
+    services = {} if is_container else to_service.known_services(session)
     if target in services:
         return to_service.trace(session, first, *services[target], network=network, watch=watch, port=port)
     try:
@@ -97,14 +95,9 @@ def _list_containers(session: Session) -> tuple[list[Listed], dict[str, str]]:
     for error in outcome.errors.values():
         if not isinstance(error, EngineError):
             raise error
-    rows = [row for listed in outcome.values.values() for row in listed]
-    return rows, {name: e.message for name, e in outcome.errors.items()}
+    everywhere = [container for listed in outcome.values.values() for container in listed]
+    return everywhere, {name: e.message for name, e in outcome.errors.items()}
 
 
-def _inspect(session: Session, row: Listed) -> ContainerFact:
-    return containers.inspect(session.hosts[row.host].engine, row.host, row.id)
-
-
-def _count_hosts(session: Session) -> str:
-    count = len(session.fleet.hosts)
-    return f"{count} host{'s' * (count > 1)}"
+def _inspect(session: Session, listed: Listed) -> ContainerFact:
+    return containers.inspect(session.hosts[listed.host].engine, listed.host, listed.id)

@@ -1,4 +1,4 @@
-"""The hops that a service adds to a path: its name, and the balancer behind its virtual address. Pure."""
+"""The hops that a service adds to a path: its name, and the balancer at its virtual address. Pure."""
 
 from __future__ import annotations
 

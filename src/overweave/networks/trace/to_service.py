@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from overweave.core.errors import Refused, UsageError
 from overweave.core.parallel import each
-from overweave.core.printable import one_line
 from overweave.overlay.knock_verdicts import judge_probes, some
 from overweave.overlay.knocks import Request, Spot, SynProbe, send_probes
 from overweave.overlay.service_tasks import Placed, find_tasks
@@ -18,7 +17,7 @@ from overweave.remote.facts.question import ask_all
 from overweave.remote.facts.swarm import balancer, nodes, services
 from overweave.remote.facts.swarm.services import Service
 
-from .common_network import networks_of_both, no_network
+from .common_network import networks_of_both, no_network, only
 from .follow import follow, gather_ends
 from .model import Calls, Network, Stopped, Trace
 from .port import TCP, Port
@@ -71,10 +70,8 @@ def trace(
     result = follow(session, result, (sender, placed.containers[task]), shared, watch=watch)
     if result.there is None or result.back is None:
         return result
-    there, back = (
-        replace(result.there, target=placed.label(task)),
-        replace(result.back, source=placed.label(task)),
-    )
+    there = replace(result.there, target=placed.label(task))
+    back = replace(result.back, source=placed.label(task))
     first, at = gather_ends(session, (client, sender), endpoint.network_id)
     if sender is not client:
         hop = virtual_hop(at, service, _table(session, client.host, service, endpoint.network_id))
@@ -106,12 +103,7 @@ def _shared(client: ContainerFact, placed: Placed, wanted: str) -> Sequence[Endp
             f"connect both to one: `docker service update --network-add NETWORK {service.name}` on a manager",
             both,
         )
-    if wanted and wanted not in (names := [e.network for e in shared]):
-        raise UsageError(
-            f"--network {one_line(wanted, 60)}: {client.name} and {service.name} are not both on it",
-            hint=f"they share {', '.join(names)}",
-        )
-    return [e for e in shared if wanted in ("", e.network)]
+    return only(wanted, shared, client.name, service.name)
 
 
 def _balancer(session: Session, host: str, beside: Endpoint) -> ContainerFact | None:

@@ -19,22 +19,21 @@ SWARM_SETTLE_SECONDS = 75.0
 """Engines of a swarm whose gossip has split look for each other once a minute, and try for 10 s (moby,
 `rejoinClusterBootStrap`). Until then, they don't know each other's names. Seen after a lost quorum."""
 LATE = {"vxlan-swallowed", "names"}
-"""Rules of diagnosis that also match an engine that is only late: its rows and names become right."""
-WRONG_ROWS = {"row-wrong", "row-missing", "other-address", "gossip-split"}
-"""Rules whose causes can be repaired without harm, even where the rows are only late."""
+"""Rules of diagnosis that also match an engine that is only late: its FDB entries and names become right."""
+WRONG_ENTRIES = {"row-wrong", "row-missing", "other-address", "gossip-split"}
+"""Rules whose causes can be repaired without harm, even where the entries are only late."""
 
 
 def prove_until_settled(
     prove: Callable[[], Matrix],
-    mend: Callable[[], object],
+    repair: Callable[[], object],
     *,
     clock: Clock,
     progress: Progress,
     seconds: float = SETTLE_SECONDS,
 ) -> Matrix:
     """Prove until it is green, and return the last proof. A red one is always repeated once, then for
-    ``seconds`` while all its causes may be lateness. ``mend`` is called first where all are wrong
-    rows."""
+    ``seconds`` while all its causes may be lateness. ``repair`` comes first if all are wrong entries."""
     last = prove()
     if not last.failed:
         return last
@@ -42,10 +41,10 @@ def prove_until_settled(
     def done() -> bool:
         nonlocal last
         progress("", f"{_why(last)}; proving again")
-        if _all_causes_in(last, WRONG_ROWS):
-            mend()
+        if _all_causes_in(last, WRONG_ENTRIES):
+            repair()
         last = prove()
-        return not last.failed or not _all_causes_in(last, LATE | WRONG_ROWS)
+        return not last.failed or not _all_causes_in(last, LATE | WRONG_ENTRIES)
 
     with contextlib.suppress(DeadlineExceeded):
         wait_until(done, what="the overlay", seconds=seconds, clock=clock)
@@ -57,7 +56,7 @@ def _why(matrix: Matrix) -> str:
         return "some hosts don't know all names yet"
     if _all_causes_in(matrix, LATE):
         return "some hosts don't know yet where containers are"
-    if _all_causes_in(matrix, WRONG_ROWS):
+    if _all_causes_in(matrix, WRONG_ENTRIES):
         return "FDB entries are wrong: repairing them"
     return "red right after the change"
 

@@ -19,7 +19,7 @@ from .agents import ProbeEndpoint
 from .matrix import Verdict
 
 PORTS = range(20000, 30000)
-"""Ports of the echo servers, below those that kernels give out."""
+"""Ports of the echo servers, below those that kernels give out. Two proofs may share a container."""
 CLIENT = script("probe-checks.sh")
 """Runs in the probe. Its comments say what each check does."""
 EXEC = 'container=$1 script=$2; shift 2; docker exec "$container" sh -c "$script" sh "$@"'

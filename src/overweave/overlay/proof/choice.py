@@ -18,11 +18,11 @@ PATIENCE = 3.0
 
 @dataclass(frozen=True)
 class Choice:
-    """``names`` are the checks, out of `NAMES`. ``patience`` is how many seconds one check waits for an
+    """``names`` are the checks, out of `NAMES`. ``timeout`` is how many seconds one check waits for an
     answer. ``repeat`` is the number of proofs, which must all be green. ``fresh``: between new containers."""
 
     names: tuple[str, ...] = NAMES
-    patience: float = PATIENCE
+    timeout: float = PATIENCE
     repeat: int = 1
     fresh: bool = False
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from overweave.core.findings import Finding
@@ -23,10 +23,16 @@ def causes(matrix: Matrix, context: Context) -> tuple[Cause, ...]:
     red = {(p.source, p.target) for p in matrix.red}
     left = dict.fromkeys(pair for pair in signs if pair in red)
     distinct: dict[tuple[str, str], Cause] = {}
+
+    def add(rule: Rule, matching: list[Directed]) -> None:
+        for where, pairs in _places(matching, matrix.hosts):
+            cause = _explain(rule, where, pairs, context)
+            distinct.setdefault((cause.where, cause.seen), cause)
+
     for rule in RULES:
         among = [pair for pair in signs if pair not in red] if rule.warns else list(left)
         matching = [pair for pair in among if rule.signs <= signs[pair] and not rule.but & signs[pair]]
-        _add_causes(rule, matching, matrix, context, distinct)
+        add(rule, matching)
         for pair in matching:
             left.pop(pair, None)
         if matching and IN_TUNNEL in rule.signs:
@@ -34,7 +40,7 @@ def causes(matrix: Matrix, context: Context) -> tuple[Cause, ...]:
             left = dict.fromkeys(pair for pair in left if "-back u:udp-4789" not in signs[pair])
     # The pairs that are left lack only answers, so their other direction has the cause, unless that one is
     # left, too.
-    _add_causes(UNEXPLAINED, [(a, b) for a, b in left if (b, a) in left], matrix, context, distinct)
+    add(UNEXPLAINED, [(a, b) for a, b in left if (b, a) in left])
     return (*_in_clear(matrix), *distinct.values())
 
 
@@ -74,21 +80,9 @@ def _in_clear(matrix: Matrix) -> list[Cause]:
     return [Cause(rule.name, where, rule.seen, rule.fix, rule.issues)]
 
 
-def _add_causes(
-    rule: Rule,
-    matching: list[Directed],
-    matrix: Matrix,
-    context: Context,
-    distinct: dict[tuple[str, str], Cause],
-) -> None:
-    for where, pairs in _places(matching, matrix.hosts):
-        cause = _explain(rule, where, pairs, context)
-        distinct.setdefault((cause.where, cause.seen), cause)
-
-
 def _places(pairs: list[Directed], hosts: tuple[str, ...]) -> Iterable[tuple[str, list[Directed]]]:
-    """Group pairs by the widest place of which all pairs are there: all hosts, one host (both ways, to it,
-    from it), or two hosts."""
+    """Group pairs by the widest place of which all pairs are there: all hosts, one host (to it, from it,
+    or both), or two hosts."""
     left = dict.fromkeys(pairs)
     everything = [(a, b) for a in hosts for b in hosts if a != b]
     if len(hosts) > 2 and all(pair in left for pair in everything):
@@ -96,16 +90,12 @@ def _places(pairs: list[Directed], hosts: tuple[str, ...]) -> Iterable[tuple[str
         return
     if len(hosts) > 2:
         for arrow in ("<->", "to", "from"):
-            full = [
-                (host, pairs_there)
-                for host in hosts
-                if _fills(pairs_there := _around(host, hosts, arrow), left)
-            ]
+            around = {host: _around(host, hosts, arrow) for host in hosts}
+            full = {host: there for host, there in around.items() if all(pair in left for pair in there)}
             # Two hosts that only lost each other are one pair, not two faulty hosts.
-            for host, pairs_there in full:
-                rest = [pair for pair in pairs_there if pair in left]
-                if rest:
-                    yield _place_name(host, arrow), rest
+            for host, there in full.items():
+                if rest := [pair for pair in there if pair in left]:
+                    yield host if arrow == "<->" else f"{arrow} {host}", rest
                     for pair in rest:
                         del left[pair]
     while left:
@@ -116,22 +106,15 @@ def _places(pairs: list[Directed], hosts: tuple[str, ...]) -> Iterable[tuple[str
         left.pop((b, a), None)
 
 
-def _fills(pairs: list[Directed], left: Mapping[Directed, None]) -> bool:
-    return all(pair in left for pair in pairs)
-
-
 def _around(host: str, hosts: tuple[str, ...], arrow: str) -> list[Directed]:
     to = [(other, host) for other in hosts if other != host]
     outwards = [(host, other) for other in hosts if other != host]
     return {"<->": to + outwards, "to": to, "from": outwards}[arrow]
 
 
-def _place_name(host: str, arrow: str) -> str:
-    return {"<->": host, "to": f"to {host}", "from": f"from {host}"}[arrow]
-
-
 def _explain(rule: Rule, where: str, pairs: list[Directed], context: Context) -> Cause:
     a, b = _hosts_named(where, pairs)
+    largest = min((context.largest[pair] for pair in pairs if pair in context.largest), default=0)
     values = {
         "a": a,
         "b": b,
@@ -140,18 +123,15 @@ def _explain(rule: Rule, where: str, pairs: list[Directed], context: Context) ->
         "why": next(
             (context.lost[name] for pair in pairs for name in pair if name in context.lost), "no answer"
         ),
-        "largest": _largest(pairs, context),
-        "smaller_mtu": _smaller_mtu(pairs, context),
+        "largest": f"the underlay carries {largest} bytes at most"
+        if largest
+        else "the underlay's MTU is smaller",
+        "smaller_mtu": _smaller_mtu(largest, context),
         "vxlan": context.vxlan,
         "tunnel": context.tunnel,
     }
     return Cause(
-        rule.name,
-        where,
-        rule.seen.format(**values),
-        rule.fix.format(**values),
-        rule.issues,
-        tuple(pairs),
+        rule.name, where, rule.seen.format(**values), rule.fix.format(**values), rule.issues, tuple(pairs)
     )
 
 
@@ -165,16 +145,10 @@ def _hosts_named(where: str, pairs: list[Directed]) -> tuple[str, str]:
     return (pairs[0][0], "the others") if where.startswith("from ") else pairs[0]
 
 
-def _largest(pairs: list[Directed], context: Context) -> str:
-    known = [context.largest[pair] for pair in pairs if pair in context.largest]
-    return f"the underlay carries {min(known)} bytes at most" if known else "the underlay's MTU is smaller"
-
-
-def _smaller_mtu(pairs: list[Directed], context: Context) -> str:
+def _smaller_mtu(largest: int, context: Context) -> str:
     if not context.foreign:
         return "set `network: mtu:` to the smallest on the path and deploy with --replace-network"
-    known = [context.largest[pair] for pair in pairs if pair in context.largest]
     # Engines take 50 bytes off the option, whatever VXLAN needs.
     more = max(map(vxlan_overhead, context.vteps.values()), default=VXLAN_OVERHEAD) - VXLAN_OVERHEAD
-    mtu = min(known) - more if known else "BYTES"
+    mtu = largest - more if largest else "BYTES"
     return f"recreate this network with `-o {MTU_OPTION}={mtu}`, or with `mtu: {mtu}` if `networks:` lists it"

@@ -15,7 +15,7 @@ from overweave.core.printable import one_line
 
 CHECKS = ("dns", "icmp", "udp", "connect", "tcp", "mtu", "vxlan")
 """Checks of the overlay, in the order of reports. ``udp`` is seen by the receiver, so it tests one direction
-only. ``connect`` opens a TCP connection, ``tcp`` carries 1 MiB. ``mtu`` sends a packet of the largest size
+only. ``connect`` opens a TCP connection, ``tcp`` sends 1 MiB. ``mtu`` sends a packet of the largest size
 with DF. ``vxlan``: the FDB entry leads to the other host, and packets went through the device."""
 HEAVY = ("tcp", "mtu")
 """With more than `RING_ABOVE` hosts, each host makes these checks only with its next `RING` hosts."""
@@ -126,7 +126,6 @@ class Cause:
 
     @property
     def summary(self) -> str:
-        """As one line."""
         known = f" ({', '.join(self.issues)})" if self.issues else ""
         return f"{self.place}: {self.seen}{known}: {self.fix}"
 
@@ -188,7 +187,7 @@ class Matrix:
     pairs: tuple[Pair, ...]
     evidence: Mapping[str, Evidence]
     seconds: float = 0.0
-    causes: tuple[Cause, ...] = field(default=())
+    causes: tuple[Cause, ...] = ()
     checks: tuple[str, ...] = CHECKS
     between: str = ""
     left_out: Mapping[str, int] = field(default_factory=dict)
@@ -217,7 +216,6 @@ class Matrix:
 
     @property
     def summary(self) -> str:
-        """The result in a few words."""
         if self.green:
             return f"proven, {self.without}" if self.closed else "proven"
         return "NOT proven" if self.failed else f"nothing was proven between hosts: {self.alone}"
@@ -242,7 +240,6 @@ class Matrix:
 
     @property
     def red(self) -> tuple[Pair, ...]:
-        """Pairs that failed a check."""
         return tuple(pair for pair in self.pairs if pair.failed)
 
     @property

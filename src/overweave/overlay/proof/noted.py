@@ -1,4 +1,4 @@
-"""Notes that a network was proven, and whether that is still true."""
+"""Records that a network was proven, and checks whether that still holds."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from overweave.core.parallel import each
 from overweave.overlay.backend import backend_of
 from overweave.overlay.session import Session
 from overweave.remote.facts.docker_unit import Unit
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 
 NOTES = "/var/lib/overweave/proven"
@@ -23,19 +22,16 @@ true
 
 def fingerprint(session: Session, facts: FleetFacts) -> str:
     """What a proof holds for: this network, these hosts, and their engines until they restart."""
-    network = session.fleet.network.name
     states = []
-    for name in session.fleet.names:
-        host = facts.hosts[name]
-        engine, unit = host.engine, host.unit
-        network_fact = engine.network(network) if isinstance(engine, Engine) else None
-        started = unit.started if isinstance(unit, Unit) else 0
-        states.append((host.identity.machine_id, started, network_fact.id if network_fact else ""))
+    for host in (facts.hosts[name] for name in session.fleet.names):
+        network = host.network(session.fleet.network.name)
+        started = host.unit.started if isinstance(host.unit, Unit) else 0
+        states.append((host.identity.machine_id, started, network.id if network else ""))
     return hashlib.sha256(json.dumps(sorted(states)).encode()).hexdigest()
 
 
 def forget_proof(session: Session) -> None:
-    """Remove the note, since the network changes."""
+    """Remove the record, since the network changes."""
     write_note(session, b"")
 
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import secrets
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from overweave.core.errors import Refused
 from overweave.core.parallel import Cancel, each
@@ -13,7 +14,6 @@ from overweave.core.protocols import Clock, Progress, Writer
 from . import agents, busybox, probes
 from .agents import Answers, Directed, ProbeEndpoint
 from .choice import Choice
-from .diagnose import causes
 from .matrix import ANCHORS, HEAVY, Isolation, Matrix, Pair, Verdict, neighbours
 from .place import Place
 from .signs import Context
@@ -23,13 +23,10 @@ from .watch import watching
 
 @dataclass(frozen=True)
 class Observed:
-    """A proof's verdicts, and what a diagnosis needs besides them (see `Context`)."""
+    """A proof's verdicts, and what else it saw that a diagnosis needs."""
 
     matrix: Matrix
-    rows: Mapping[Directed, str]
-    lost: Mapping[str, str]
-    down: frozenset[str]
-    unknown: frozenset[Directed] = frozenset()
+    context: Context
 
 
 def prove(
@@ -51,18 +48,22 @@ def prove(
     hosts = tuple(writers)
     chosen = wanted_checks(hosts, choice)
     avoid = place.avoid if choice.isolation else {}
-    on_anchors = not choice.fresh and place.stands.keys() == writers.keys()
-    port = probes.any_port()
+    on_anchors = not choice.fresh and place.anchors.keys() == writers.keys()
+    port = secrets.choice(busybox.PORTS)
     with contextlib.ExitStack() as stack:
-        if on_anchors:
-            endpoints = _anchor_endpoints(writers, place, cancel)
-        else:
-            progress("", f"proof: a probe container on each of {len(hosts)} hosts")
-            endpoints = stack.enter_context(
-                probes.running_probes(
-                    writers, image=place.image, network=place.network, port=port, cancel=cancel
-                )
+
+        def start_probes(modes: Mapping[str, str]) -> Mapping[str, str]:
+            return stack.enter_context(
+                probes.running_probes(writers, modes, image=place.image, port=port, cancel=cancel)
             )
+
+        def find_endpoint(host: str) -> ProbeEndpoint:
+            return probes.find_endpoint(writers[host].engine, host, names[host], place.network)
+
+        if not on_anchors:
+            progress("", f"proof: a probe container on each of {len(hosts)} hosts")
+        names = place.anchors if on_anchors else start_probes(dict.fromkeys(hosts, place.network))
+        endpoints = each(hosts, find_endpoint, cancel=cancel).all()
         if chosen:
             progress("", f"proof: {len(chosen)} directed pairs")
         before = gather_namespaces(writers, place, cancel)
@@ -71,7 +72,7 @@ def prove(
                 writers,
                 place.encryption if chosen else None,
                 {link.vni for namespace in before.values() for link in namespace.vxlans()},
-                seconds=agents.lifetime(choice.patience, len(hosts)),
+                seconds=agents.lifetime(choice.timeout, len(hosts)),
                 clock=clock,
                 cancel=cancel,
             )
@@ -81,7 +82,7 @@ def prove(
             endpoints,
             chosen,
             mtu=place.mtu,
-            timeout=choice.patience,
+            timeout=choice.timeout,
             avoid=avoid,
             clock=clock,
             cancel=cancel,
@@ -92,9 +93,9 @@ def prove(
             progress("", f"no Python on {lacking}: checking these pairs with busybox")
             reduced = _without_python(chosen, answers.no_python)
             if on_anchors:
-                stack.enter_context(
-                    probes.serving(writers, endpoints, image=place.image, port=port, cancel=cancel)
-                )
+                # In the anchors' namespaces, because engines confuse containers that had an address one after
+                # the other (moby#52661).
+                start_probes({host: f"container:{name}" for host, name in names.items()})
             measured = busybox.run_checks(
                 writers, endpoints, reduced, port=port, mtu=place.mtu, cancel=cancel
             )
@@ -115,16 +116,8 @@ def prove(
         encryption=place.encryption.name if place.encryption and chosen else "",
         traffic=traffic,
     )
-    return Observed(matrix, tunnels.rows, answers.lost, tunnels.down, tunnels.unknown)
-
-
-def _anchor_endpoints(
-    writers: Mapping[str, Writer], place: Place, cancel: Cancel
-) -> dict[str, ProbeEndpoint]:
-    def endpoint(host: str) -> ProbeEndpoint:
-        return probes.find_endpoint(writers[host].engine, host, place.stands[host], place.network)
-
-    return each(writers, endpoint, cancel=cancel).all()
+    context = Context(place.vteps, tunnels.fdb, tunnels.unknown, lost=answers.lost, down=tunnels.down)
+    return Observed(matrix, context)
 
 
 def _without_python(
@@ -155,19 +148,6 @@ def _isolation_results(hosts: Iterable[str], avoid: Iterable[str], answers: Answ
             # A host that was lost later may have reached something before.
             if host not in {*answers.lost, *answers.no_python} or target in reached:
                 yield Isolation(host, target, target if target in reached else "")
-
-
-def explained(
-    observed: Observed, context: Context, underlay: Mapping[Directed, Mapping[str, Verdict]]
-) -> Matrix:
-    """The matrix with the ``underlay``'s verdicts, and its red pairs' causes."""
-    matrix = observed.matrix
-    pairs = tuple(replace(p, underlay=underlay.get((p.source, p.target), {})) for p in matrix.pairs)
-    matrix = replace(matrix, pairs=pairs)
-    context = replace(
-        context, rows=observed.rows, lost=observed.lost, down=observed.down, unknown=observed.unknown
-    )
-    return replace(matrix, causes=causes(matrix, context))
 
 
 def wanted_checks(hosts: tuple[str, ...], choice: Choice) -> dict[Directed, tuple[str, ...]]:

@@ -17,7 +17,7 @@ from overweave.overlay.backend import backend_of
 from overweave.overlay.dead_engine import last_words
 from overweave.overlay.network import container_mtu, underlay_mtu
 from overweave.overlay.session import Session
-from overweave.remote.facts.engine import Engine, NetworkFact
+from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.parsing import text
@@ -34,9 +34,9 @@ OTHERS = 5
 class Place:
     """A network, and what is needed to prove it.
 
-    ``mtu`` in bytes is the containers', ``underlay_mtu`` what hosts must carry for it, 0 where that is not
-    measured. ``vteps`` are the hosts' advertised addresses. ``stands`` are the containers that Overweave
-    keeps on the network, by host; ``image`` is for probes where there are none. ``avoid`` are addresses that
+    ``mtu`` in bytes is the containers', ``underlay_mtu`` what the underlay needs for it, 0 where that is not
+    measured. ``vteps`` are the hosts' advertised addresses. ``anchors`` are the names of the anchor
+    containers, by host; ``image`` is for probes where there are none. ``avoid`` are addresses that
     must not answer from the network, by name. ``encryption``: None if the network is not said to be
     encrypted, or if nobody wants to know. ``closed``: see `Backend.drained`."""
 
@@ -45,7 +45,7 @@ class Place:
     mtu: int
     vteps: Mapping[str, str]
     image: str
-    stands: Mapping[str, str] = field(default_factory=dict)
+    anchors: Mapping[str, str] = field(default_factory=dict)
     avoid: Mapping[str, str] = field(default_factory=dict)
     underlay_mtu: int = 0
     encryption: Encryption | None = None
@@ -88,11 +88,9 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
             hint="`fab doctor` says why; to prove the other hosts, name them with -H",
         )
     network_fact = networks[fleet.store_host.name]
-    silent = facts.store is None
-    leaderless = facts.store is not None and not facts.store.leader
-    if missing and (silent or leaderless) and any(facts.hosts[name].uses_store for name in missing):
+    if missing and not facts.led_store and any(facts.hosts[name].uses_store for name in missing):
         raise Refused(
-            f"the store {'does not answer' if silent else 'has no leader'}, and engines show no overlay "
+            f"the store {'has no leader' if facts.store else 'does not answer'}, and engines show no overlay "
             f"network without it: {', '.join(missing)}",
             hint="`fab status` shows the store; `fab deploy-overlay` starts it; running containers go on",
         )
@@ -102,9 +100,9 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
             or "`fab deploy-overlay` makes it; --network NAME proves another"
         )
         raise Refused(f"there is no overlay network {fleet.network.name} on {', '.join(missing)}", hint=hint)
-    standing = stands(facts)
+    anchors = stands(facts)
     closed = backend.drained(facts)
-    starting = [name for name in fleet.names if name not in closed and (choice.fresh or name not in standing)]
+    starting = [name for name in fleet.names if name not in closed and (choice.fresh or name not in anchors)]
     refuse(backend.refuse_containers(facts, starting))
     return Place(
         network=fleet.network.name,
@@ -114,7 +112,7 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
         vteps={name: a.address for name, a in advertise.items()} | backend.routers(facts),
         closed=closed,
         image=fleet.images.probe,
-        stands=standing,
+        anchors=anchors,
         avoid=_other_addresses(session, facts, network_fact) if choice.isolation else {},
         encryption=_encryption(facts, network_fact) if choice.clear else None,
     )
@@ -136,15 +134,12 @@ def _outside_tunnel(host: HostFacts) -> tuple[str, ...]:
 
 
 def stands(facts: FleetFacts) -> dict[str, str]:
-    """Names of the running containers that Overweave keeps on the network, by host."""
+    """The name of a running anchor container, by host."""
+    existing = {
+        name: anchor.existing_anchors(facts.fleet, facts.hosts[name].engine) for name in facts.fleet.names
+    }
     return {
-        name: containers[0].name
-        for name in facts.fleet.names
-        if (
-            containers := [
-                c for c in anchor.existing_anchors(facts.fleet, facts.hosts[name].engine) if c.running
-            ]
-        )
+        name: c.name for name, containers in existing.items() for c in reversed([*containers]) if c.running
     }
 
 
@@ -153,8 +148,7 @@ def _other_addresses(session: Session, facts: FleetFacts, network: NetworkFact) 
     the hosts' own where it is internal."""
 
     def of_host(host: str) -> dict[str, str]:
-        engine = facts.hosts[host].engine
-        networks = engine.networks if isinstance(engine, Engine) else ()
+        networks = facts.hosts[host].networks
         others = [n.name for n in networks if n.driver == "overlay" and n.id != network.id][:OTHERS]
         by_container = {}
         for other in sorted(others):
@@ -178,21 +172,8 @@ def _other_addresses(session: Session, facts: FleetFacts, network: NetworkFact) 
 def _network_by_host(facts: FleetFacts, hosts: Sequence[str], name: str) -> dict[str, NetworkFact | None]:
     """The network as each host has it. A worker of a swarm lists a network only while something there uses
     it, so it gets what a manager lists."""
-    networks = {host: _overlay_on(facts, host, name) for host in hosts}
-    nodes = facts.swarm.nodes if facts.swarm is not None else {}
-    members = [
-        host
-        for host in hosts
-        if isinstance(engine := facts.hosts[host].engine, Engine) and engine.member.node in nodes
-    ]
-    listed = next(
-        (network for host in members if (network := networks[host]) is not None and network.scope == "swarm"),
-        None,
-    )
+    named = {host: facts.hosts[host].network(name) for host in hosts}
+    networks = {host: n if n and n.driver == "overlay" else None for host, n in named.items()}
+    members = [host for host in hosts if facts.node(host)]
+    listed = next((n for host in members if (n := networks[host]) and n.scope == "swarm"), None)
     return networks | {host: networks[host] or listed for host in members}
-
-
-def _overlay_on(facts: FleetFacts, host: str, name: str) -> NetworkFact | None:
-    engine = facts.hosts[host].engine
-    network = engine.network(name) if isinstance(engine, Engine) else None
-    return network if network is not None and network.driver == "overlay" else None

@@ -6,7 +6,7 @@ import contextlib
 import re
 from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Address
-from secrets import choice, token_hex
+from secrets import token_hex
 from typing import Any
 
 from overweave.core.errors import OverweaveError
@@ -17,7 +17,7 @@ from overweave.core.protocols import EngineReader, Writer
 from overweave.remote.facts.parsing import text, whole
 
 from .agents import ProbeEndpoint
-from .busybox import PORTS, server
+from .busybox import server
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 LIFETIME = 600
@@ -41,49 +41,12 @@ def probe_spec(image: str, mode: str, run: str, port: int) -> dict[str, Any]:
     }
 
 
-def any_port() -> int:
-    """For the servers of one proof, since two proofs may use the same container at a time."""
-    return choice(PORTS)
-
-
 @contextlib.contextmanager
 def running_probes(
-    writers: Mapping[str, Writer], *, image: str, network: str, port: int, cancel: Cancel
-) -> Iterator[dict[str, ProbeEndpoint]]:
-    """A probe on every host, for the length of a block. Raises if one can't be started."""
-    modes = dict.fromkeys(writers, network)
-    with _started(writers, modes, image=image, port=port, cancel=cancel) as names:
-        yield each(
-            writers,
-            lambda host: find_endpoint(writers[host].engine, host, names[host], network),
-            cancel=cancel,
-        ).all()
-
-
-@contextlib.contextmanager
-def serving(
-    writers: Mapping[str, Writer],
-    endpoints: Mapping[str, ProbeEndpoint],
-    *,
-    image: str,
-    port: int,
-    cancel: Cancel,
-) -> Iterator[None]:
-    """For the length of a block, a probe in the network namespace of each container, with a server at that
-    container's address. Raises if one can't be started.
-
-    Thus engines give out no addresses. They confuse containers that had an address one after the other
-    (moby#52661: a pair was red because its probes had each other's former addresses).
-    """
-    modes = {host: f"container:{anchor.name}" for host, anchor in endpoints.items()}
-    with _started(writers, modes, image=image, port=port, cancel=cancel):
-        yield
-
-
-@contextlib.contextmanager
-def _started(
     writers: Mapping[str, Writer], modes: Mapping[str, str], *, image: str, port: int, cancel: Cancel
 ) -> Iterator[dict[str, str]]:
+    """The name of a probe on every host, for the length of a block. ``modes``: see `probe_spec`. Raises if
+    one can't be started."""
     # Unique per run: an endpoint of a failed start would keep the name in the store (measured).
     run = token_hex(4)
     names = {host: container_name(f"overweave-probe-{run}", host) for host in writers}

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from typing import TypeVar
 
-from .matrix import Evidence, Isolation, Matrix, Outside, Traffic, Verdict
+from .matrix import Isolation, Matrix, Outside, Traffic, Verdict
+
+T = TypeVar("T", Isolation, Outside)
 
 
 def merged(matrices: Sequence[Matrix]) -> Matrix:
@@ -28,16 +31,17 @@ def merged(matrices: Sequence[Matrix]) -> Matrix:
         pairs=tuple(pairs),
         seconds=sum(m.seconds for m in matrices),
         evidence={
-            name: Evidence(
-                e.vni,
-                e.vtep,
-                sum(m.evidence[name].sent for m in matrices),
-                sum(m.evidence[name].received for m in matrices),
+            name: replace(
+                e,
+                sent=sum(m.evidence[name].sent for m in matrices),
+                received=sum(m.evidence[name].received for m in matrices),
             )
             for name, e in first.evidence.items()
         },
-        isolation=_merge_isolation([tried for m in matrices for tried in m.isolation]),
-        outside=_merge_outside([tried for m in matrices for tried in m.outside]),
+        isolation=_worst(
+            [tried for m in matrices for tried in m.isolation], lambda tried: bool(tried.reached)
+        ),
+        outside=_worst([tried for m in matrices for tried in m.outside], lambda tried: not tried.reached),
         traffic={
             name: _merge_traffic([m.traffic[name] for m in matrices if name in m.traffic])
             for name in first.traffic
@@ -60,14 +64,12 @@ def _merge_traffic(runs: Sequence[Traffic]) -> Traffic:
     )
 
 
-def _merge_isolation(tried: Sequence[Isolation]) -> tuple[Isolation, ...]:
-    """One result for each source and target: what was reached once is not isolated. A host may have missed a
-    run."""
-    by_ends: dict[tuple[str, str], Isolation] = {}
-    for isolation in tried:
-        ends = (isolation.source, isolation.target)
-        if isolation.reached or ends not in by_ends:
-            by_ends[ends] = isolation
+def _worst(attempts: Sequence[T], is_worse: Callable[[T], bool]) -> tuple[T, ...]:
+    """One attempt for each source and target. A host may have missed a run."""
+    by_ends: dict[tuple[str, str], T] = {}
+    for attempt in attempts:
+        if is_worse(attempt) or (attempt.source, attempt.target) not in by_ends:
+            by_ends[attempt.source, attempt.target] = attempt
     return tuple(by_ends.values())
 
 
@@ -94,14 +96,3 @@ def _verdict(verdicts: Sequence[Verdict | None]) -> Verdict:
         trips[len(trips) // 2] if trips else None,
         sum(losses) / len(losses) if losses else None,
     )
-
-
-def _merge_outside(tried: Sequence[Outside]) -> tuple[Outside, ...]:
-    """A target counts as reached only if every run reached it."""
-    by_ends: dict[tuple[str, str], Outside] = {}
-    for outside in tried:
-        key = (outside.source, outside.target)
-        by_ends[key] = replace(
-            outside, reached=outside.reached and (key not in by_ends or by_ends[key].reached)
-        )
-    return tuple(by_ends.values())

@@ -6,24 +6,13 @@ makes each fault on real hosts (tests/lab/test_diagnosis.py).
 
 from __future__ import annotations
 
+from collections.abc import Set
 from dataclasses import dataclass, replace
 
 from overweave.core.findings import Outage
 
+from . import signs
 from .matrix import ESP, WIREGUARD
-from .signs import (
-    BACK_FDB_WRONG,
-    DEVICE_DOWN,
-    FDB_MISSING,
-    FDB_RIGHT,
-    FDB_WRONG,
-    IN_TUNNEL,
-    LOSSY,
-    NO_NEIGHBOUR,
-    SILENT,
-    UNDERLAY_DEAD,
-    UNSEEN,
-)
 
 
 @dataclass(frozen=True)
@@ -35,28 +24,17 @@ class Rule:
     """
 
     name: str
-    signs: frozenset[str]
-    but: frozenset[str]
+    signs: Set[str]
     seen: str
     fix: str
+    but: Set[str] = frozenset()
     issues: tuple[str, ...] = ()
     warns: bool = False
 
 
-def rule(
-    name: str,
-    signs: set[str],
-    *,
-    but: set[str] | None = None,
-    seen: str,
-    fix: str,
-    issues: tuple[str, ...] = (),
-    warns: bool = False,
-) -> Rule:
-    return Rule(name, frozenset(signs), frozenset(but or ()), seen, fix, issues, warns)
-
-
-UNEXPLAINED = rule(
+rule = Rule
+"""The name that runbooks of earlier versions import."""
+UNEXPLAINED = Rule(
     "unexplained",
     set(),
     seen="red, and no rule explains it",
@@ -64,7 +42,7 @@ UNEXPLAINED = rule(
 )
 
 IN_CLEAR = {
-    ESP: rule(
+    ESP: Rule(
         "clear",
         set(),
         seen="packets that should be encrypted leave in clear: the engine's rules for that are missing",
@@ -72,7 +50,7 @@ IN_CLEAR = {
         "firewalld can remove them",
         issues=("CVE-2026-115538",),
     ),
-    WIREGUARD: rule(
+    WIREGUARD: Rule(
         "clear",
         set(),
         seen="packets leave past the tunnel, in clear",
@@ -89,142 +67,132 @@ FOLLOWS = {
     "mtu": Outage.SIZE,
 }
 """The outage of a lower layer that shows the same signs as a rule."""
+GOSSIP_PORT = Rule(
+    "gossip-port",
+    {signs.UNSEEN, "-udp", "-u:tcp-7946"},
+    seen="their engines don't see each other: the gossip's port is closed",
+    fix="open TCP and UDP 7946 between {at_a} and {at_b}, then `fab repair`",
+    issues=("moby#25836", "moby#35807"),
+)
+ICMP_FILTERED = Rule(
+    "icmp-filtered",
+    {"-icmp", "+tcp"},
+    seen="everything passes but ping",
+    fix="a rule in the containers' namespace, or of a security tool on a host, drops ICMP",
+)
 LOSS_FIX = "check load, cable and queues between {at_a} and {at_b}: `ip -s link`, `ethtool -S`"
 RULES = (
-    rule(
+    Rule(
         "silent-host",
-        {SILENT},
+        {signs.SILENT},
         seen="some checks could not be made there: {why}",
         fix="see `journalctl -u docker` there, then prove again",
     ),
-    rule(
+    Rule(
         "tunnel-path",
-        {IN_TUNNEL, "-udp", "-u:udp-4789"},
+        {signs.IN_TUNNEL, "-udp", "-u:udp-4789"},
         seen="packets don't arrive through the tunnel",
         fix="let UDP {tunnel} pass from {a} to {b}: see the firewalls and routers between them",
     ),
-    rule(
+    Rule(
         "underlay-dead",
-        {"-udp", UNDERLAY_DEAD},
+        {"-udp", signs.UNDERLAY_DEAD},
         seen="nothing passes on the underlay either",
         fix="check cable, switch, route and firewall between {at_a} and {at_b}",
     ),
-    rule(
+    Rule(
         "vxlan-port",
         {"-udp", "-u:udp-4789"},
         seen="VXLAN packets don't arrive on the underlay, others do",
         fix="open UDP {vxlan} from {at_a} to {at_b}; `fab preflight` names the rule that drops it",
         issues=("moby#29979", "moby#33416"),
     ),
-    rule(
-        "gossip-port",
-        {UNSEEN, "-udp", "-u:tcp-7946"},
-        seen="their engines don't see each other: the gossip's port is closed",
-        fix="open TCP and UDP 7946 between {at_a} and {at_b}, then `fab repair`",
-        issues=("moby#25836", "moby#35807"),
-    ),
-    rule(
-        "gossip-port",
-        {UNSEEN, "-udp", "-u:udp-7946"},
-        seen="their engines don't see each other: the gossip's port is closed",
-        fix="open TCP and UDP 7946 between {at_a} and {at_b}, then `fab repair`",
-        issues=("moby#25836", "moby#35807"),
-    ),
-    rule(
+    GOSSIP_PORT,
+    replace(GOSSIP_PORT, signs={signs.UNSEEN, "-udp", "-u:udp-7946"}),
+    Rule(
         "gossip-split",
-        {UNSEEN, "-udp"},
+        {signs.UNSEEN, "-udp"},
         seen="the gossip is split: their engines don't see each other",
         fix="`fab repair` fixes it without a restart",
         issues=("moby#35807", "libnetwork#962"),
     ),
-    rule(
+    Rule(
         "device-down",
-        {DEVICE_DOWN},
+        {signs.DEVICE_DOWN},
         seen="the vxlan device in the overlay's namespace is down",
         fix="`fab trace` shows it and the command that brings it up",
     ),
-    rule(
+    Rule(
         "row-wrong",
-        {FDB_WRONG},
+        {signs.FDB_WRONG},
         but={"+udp"},
         seen="the FDB entry points to another host",
         fix="`fab repair` writes the right one",
         issues=("moby#52661",),
     ),
-    rule(
+    Rule(
         "other-address",
-        {FDB_WRONG, "+udp"},
+        {signs.FDB_WRONG, "+udp"},
         seen="packets pass, but the FDB entry points to an address that the host does not advertise",
         fix="`fab status` shows what the engines advertise; `fab repair` writes the right entry",
         issues=("moby#17248",),
     ),
-    rule(
+    Rule(
         "row-missing",
-        {FDB_MISSING},
+        {signs.FDB_MISSING},
         but={"+udp"},
         seen="the FDB entry is missing",
         fix="`fab repair` writes it; if names are missing too, `fab doctor` checks the gossip",
         issues=("moby#35807", "moby#52661"),
     ),
-    rule(
+    Rule(
         "row-missing",
-        {"-udp", NO_NEIGHBOUR},
-        but={BACK_FDB_WRONG, "-back u:udp-4789"},
+        {"-udp", signs.NO_NEIGHBOUR},
+        but={signs.BACK_FDB_WRONG, "-back u:udp-4789"},
         seen="the neighbour entry is missing, and the engine finds nobody who knows the address",
         fix="`fab repair` writes it",
         issues=("moby#35807",),
     ),
-    rule(
+    Rule(
         "vxlan-swallowed",
-        {"-udp", FDB_RIGHT, "+u:udp-4789"},
-        but={BACK_FDB_WRONG, "+icmp", "-back u:udp-4789"},
+        {"-udp", signs.FDB_RIGHT, "+u:udp-4789"},
+        but={signs.BACK_FDB_WRONG, "+icmp", "-back u:udp-4789"},
         seen="the FDB entries are right, other VXLAN packets arrive, these don't: they come from another "
         "address than the entries have, or a device on the path is down",
         fix="`fab doctor` names routes with another source address; `fab trace` shows the hop",
     ),
-    rule(
+    Rule(
         "vxlan-lost",
-        {"-udp", FDB_RIGHT},
-        but={BACK_FDB_WRONG, "+icmp", "-back u:udp-4789"},
+        {"-udp", signs.FDB_RIGHT},
+        but={signs.BACK_FDB_WRONG, "+icmp", "-back u:udp-4789"},
         seen="the FDB entries are right and packets don't arrive",
         fix="open UDP {vxlan} from {at_a} to {at_b}; `fab preflight` names the rule that drops it",
         issues=("moby#29979", "moby#33416"),
     ),
-    rule(
-        "icmp-filtered",
-        {"-icmp", "+udp", "+connect"},
-        but={"-back udp"},
-        seen="everything passes but ping",
-        fix="a rule in the containers' namespace, or of a security tool on a host, drops ICMP",
-    ),
-    rule(
-        "icmp-filtered",
-        {"-icmp", "+tcp"},
-        seen="everything passes but ping",
-        fix="a rule in the containers' namespace, or of a security tool on a host, drops ICMP",
-    ),
-    rule(
+    replace(ICMP_FILTERED, signs={"-icmp", "+udp", "+connect"}, but={"-back udp"}),
+    ICMP_FILTERED,
+    Rule(
         "mtu",
         {"+icmp", "-mtu"},
         seen="small packets pass, full-size ones don't: {largest}",
         fix="{smaller_mtu}",
         issues=("libnetwork#1021", "libnetwork#2661"),
     ),
-    rule(
+    Rule(
         "checksum",
         {"+icmp", "-connect"},
         seen="ping passes and TCP doesn't",
         fix="if the NIC offloads checksums: `ethtool -K INTERFACE tx-checksum-ip-generic off` on both",
         issues=("moby#41775", "moby#46385"),
     ),
-    rule(
+    Rule(
         "loss",
-        {LOSSY, "-tcp"},
+        {signs.LOSSY, "-tcp"},
         but={"-mtu"},
         seen="so many packets get lost that TCP stalls",
         fix=LOSS_FIX,
     ),
-    rule(
+    Rule(
         "stream",
         {"+icmp", "-tcp"},
         but={"-mtu"},
@@ -232,21 +200,15 @@ RULES = (
         fix="if the NIC offloads segmentation: `ethtool -K INTERFACE tso off gso off` on both",
         issues=("moby#41775", "moby#46385"),
     ),
-    rule(
+    Rule(
         "names",
         {"+icmp", "-dns"},
         seen="packets pass, the name does not resolve",
         fix="`fab status` shows whether the store is reachable from {a}; `fab doctor` checks the endpoints",
         issues=("moby#19376",),
     ),
-    replace(UNEXPLAINED, signs=frozenset({"-udp"}), but=frozenset({BACK_FDB_WRONG, "-back u:udp-4789"})),
+    replace(UNEXPLAINED, signs={"-udp"}, but={signs.BACK_FDB_WRONG, "-back u:udp-4789"}),
     # Where only the other direction loses packets, this one lacks only answers, and the other has the cause.
-    replace(UNEXPLAINED, but=frozenset({"-back udp", "-back u:udp-4789", BACK_FDB_WRONG})),
-    rule(
-        "loss",
-        {LOSSY},
-        seen="packets get lost",
-        fix=LOSS_FIX,
-        warns=True,
-    ),
+    replace(UNEXPLAINED, but={"-back udp", "-back u:udp-4789", signs.BACK_FDB_WRONG}),
+    Rule("loss", {signs.LOSSY}, seen="packets get lost", fix=LOSS_FIX, warns=True),
 )

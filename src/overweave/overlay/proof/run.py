@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 
 from overweave.core.errors import StoreError
 from overweave.overlay.addresses import vxlan_port
@@ -18,44 +18,48 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.gossip.islands import unseen
 
 from . import pairs, underlay
+from .agents import Directed
 from .choice import OVERLAY_ONLY, Choice
-from .diagnose import with_lower_layers
-from .matrix import UNDERLAY, Matrix, Verdict
-from .noted import fingerprint, write_note
-from .place import Place, find_place, stands
+from .diagnose import causes, with_lower_layers
+from .matrix import UNDERLAY, Matrix
+from .noted import fingerprint, forget_proof, write_note
+from .place import Place, find_place
 from .repeated import merged
-from .signs import Context
 
 
 def prove(
     session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY, *, noting: bool = True
 ) -> Matrix:
-    """Prove the network between all hosts, and note a green proof in the store, unless ``noting`` is false.
+    """Prove the network between all hosts, and record a green proof, unless ``noting`` is false.
 
     The underlay is measured, too, if the ``choice`` asks for it, or if something is red. Raises `Refused` if
     there is no network.
     """
     place = find_place(session, facts, choice)
     proven = _prove_overlay(session, place, choice)
-    red = proven.matrix.failed
-    measured = _measure_underlay(session, facts, place, UNDERLAY if red else choice.underlay)
+    matrix, red = replace(proven.matrix, closed=place.closed), proven.matrix.failed
+    matrix, largest = _with_underlay(session, facts, place, matrix, UNDERLAY if red else choice.underlay)
     # The gossip may have healed or split since the facts were gathered.
     now = gather_facts(session) if red else facts
-    context = Context(
-        place.vteps,
+    context = replace(
+        proven.context,
         unseen=unseen(now.views),
-        largest=measured.largest,
+        largest=largest,
         vxlan=vxlan_port(facts),
-        foreign=not place.stands,
+        foreign=not place.anchors,
         tunnel=now.fleet.tunnel.port if red and now.fleet.tunnel and not unrouted(now) else 0,
     )
-    matrix = pairs.explained(proven, context, measured.verdicts)
-    matrix = replace(matrix, seconds=matrix.seconds + measured.seconds, closed=place.closed)
+    matrix = replace(matrix, causes=causes(matrix, context))
     if matrix.red:
         below = outages(session, now, [(pair.source, pair.target) for pair in matrix.red])
         matrix = replace(matrix, causes=with_lower_layers(matrix.causes, below, relays_of(now)))
-    if noting:
-        _note_proof(session, facts, matrix, choice)
+    # Nobody would ever remove the record of a network that Overweave has not deployed.
+    if noting and place.anchors:
+        with contextlib.suppress(StoreError):
+            if matrix.green and choice.whole:
+                write_note(session, fingerprint(session, facts).encode())
+            elif matrix.failed:
+                forget_proof(session)
     return matrix
 
 
@@ -75,42 +79,23 @@ def _prove_overlay(session: Session, place: Place, choice: Choice) -> pairs.Obse
         )
         runs.append(run)
     # A red run is explained by what was seen in it.
-    telling = next((run for run in runs if run.matrix.failed), runs[-1])
-    lost = {host: why for run in runs for host, why in run.lost.items()}
-    return replace(telling, matrix=merged([run.matrix for run in runs]), lost=lost)
+    context = next((run for run in runs if run.matrix.failed), runs[-1]).context
+    lost = {host: why for run in runs for host, why in run.context.lost.items()}
+    return pairs.Observed(merged([run.matrix for run in runs]), replace(context, lost=lost))
 
 
-@dataclass(frozen=True)
-class _Underlay:
-    """``largest``: bytes of the largest packet that passes between two hosts, where it is not enough."""
-
-    verdicts: Mapping[tuple[str, str], Mapping[str, Verdict]] = field(default_factory=dict)
-    largest: Mapping[tuple[str, str], int] = field(default_factory=dict)
-    seconds: float = 0.0
-
-
-def _measure_underlay(
-    session: Session, facts: FleetFacts, place: Place, checks: tuple[str, ...]
-) -> _Underlay:
+def _with_underlay(
+    session: Session, facts: FleetFacts, place: Place, matrix: Matrix, checks: tuple[str, ...]
+) -> tuple[Matrix, Mapping[Directed, int]]:
+    """The matrix with these checks of the underlay, and `underlay.largest`."""
     if not checks:
-        return _Underlay()
+        return matrix, {}
     session.progress("", "testing the underlay between the hosts")
     started = session.clock.monotonic()
     measured = measure_paths(session, facts, mtu=place.underlay_mtu)
-    return _Underlay(
-        underlay.verdicts(measured, checks),
-        underlay.largest(measured),
-        session.clock.monotonic() - started,
+    verdicts = underlay.verdicts(measured, checks)
+    both = tuple(
+        replace(pair, underlay=verdicts.get((pair.source, pair.target), {})) for pair in matrix.pairs
     )
-
-
-def _note_proof(session: Session, facts: FleetFacts, matrix: Matrix, choice: Choice) -> None:
-    """Note a green proof, and forget an earlier one where this one is red. Nobody would ever remove the note
-    of a network that Overweave has not deployed."""
-    if not stands(facts):
-        return
-    with contextlib.suppress(StoreError):
-        if matrix.green and choice.whole:
-            write_note(session, fingerprint(session, facts).encode())
-        elif matrix.failed:
-            write_note(session, b"")
+    seconds = matrix.seconds + session.clock.monotonic() - started
+    return replace(matrix, pairs=both, seconds=seconds), underlay.largest(measured)

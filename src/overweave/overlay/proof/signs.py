@@ -14,10 +14,10 @@ SILENT = "silent"
 LOSSY = "lossy"
 UNSEEN = "unseen"
 """In the gossip, one of the two engines does not see the other alive."""
-FDB_MISSING, FDB_WRONG, FDB_RIGHT = "row missing", "row wrong", "row right"
+FDB_MISSING, FDB_WRONG, FDB_RIGHT = "fdb missing", "fdb wrong", "fdb right"
 NO_NEIGHBOUR = "no neighbour"
 """There is no neighbour entry even after packets were sent: the engine asked its peers, and none knew one."""
-BACK_FDB_WRONG = "back row wrong"
+BACK_FDB_WRONG = "back fdb wrong"
 """The kernel drops packets of a container if they come from another host than its own permanent entry for
 that container says (vxlan_snoop in drivers/net/vxlan: static entries don't migrate). So a wrong entry breaks
 both directions."""
@@ -26,23 +26,23 @@ DEVICE_DOWN = "device down"
 UNDERLAY_DEAD = "underlay dead"
 """Nothing that was sent between the two hosts arrived."""
 IN_TUNNEL = "in tunnel"
-"""The underlay is the tunnel, so the hosts' own interfaces carry only its port."""
+"""The underlay is the tunnel, so the hosts' own interfaces see only its port."""
 
 
 @dataclass(frozen=True)
 class Context:
     """What is known besides the verdicts.
 
-    ``vteps``: the hosts' underlay addresses. ``rows``: the VTEP to which a host sends packets for another
+    ``vteps``: the hosts' underlay addresses. ``fdb``: the VTEP to which a host sends packets for another
     one's container, "" for none, missing if unknown. ``unknown``: pairs whose source had no neighbour entry
     for the target's container after the checks. ``unseen``: the hosts that a host's engine does not see
     in the gossip. ``lost``: why a host took no part. ``down``: hosts whose vxlan device is down. ``largest``:
-    bytes of the largest packet that the underlay carries, if that is not enough. ``vxlan``: the UDP port of
+    bytes of the largest packet that passes the underlay, if that is not enough. ``vxlan``: the UDP port of
     VXLAN. ``foreign``: no deployment has made the network, so `network:` in the inventory is not about it.
-    ``tunnel``: the UDP port of the tunnel that carries all pairs, 0 for none."""
+    ``tunnel``: the UDP port of the tunnel that all pairs use, 0 for none."""
 
     vteps: Mapping[str, str]
-    rows: Mapping[tuple[str, str], str] = field(default_factory=dict)
+    fdb: Mapping[tuple[str, str], str] = field(default_factory=dict)
     unknown: frozenset[tuple[str, str]] = frozenset()
     unseen: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     lost: Mapping[str, str] = field(default_factory=dict)
@@ -67,7 +67,7 @@ def of_pair(pair: Pair, matrix: Matrix, context: Context) -> frozenset[str]:
         signs.add(LOSSY)
     if b in context.unseen.get(a, ()) or a in context.unseen.get(b, ()):
         signs.add(UNSEEN)
-    if (a, b) in context.rows:
+    if (a, b) in context.fdb:
         signs.add(_sign_of_fdb((a, b), context))
     if (a, b) in context.unknown:
         signs.add(NO_NEIGHBOUR)
@@ -81,7 +81,7 @@ def of_pair(pair: Pair, matrix: Matrix, context: Context) -> frozenset[str]:
         signs.add(UNDERLAY_DEAD)
     back = matrix.pair(b, a)
     if back is not None and back.failed:
-        if "vxlan" in back.failed and (b, a) in context.rows and _sign_of_fdb((b, a), context) == FDB_WRONG:
+        if "vxlan" in back.failed and (b, a) in context.fdb and _sign_of_fdb((b, a), context) == FDB_WRONG:
             signs.add(BACK_FDB_WRONG)
         signs |= {f"-back u:{check}" for check in back.underlay_failed}
         signs |= {f"-back {sign[1:]}" for sign in _signs_of_checks(back) if sign[0] == "-"}
@@ -89,7 +89,7 @@ def of_pair(pair: Pair, matrix: Matrix, context: Context) -> frozenset[str]:
 
 
 def _sign_of_fdb(pair: tuple[str, str], context: Context) -> str:
-    entry = context.rows[pair]
+    entry = context.fdb[pair]
     return FDB_MISSING if not entry else FDB_RIGHT if entry == context.vteps.get(pair[1]) else FDB_WRONG
 
 

@@ -40,7 +40,7 @@ class Tunnels:
     after: Mapping[str, Namespace]
 
     @cached_property
-    def rows(self) -> Mapping[Directed, str]:
+    def fdb(self) -> Mapping[Directed, str]:
         """The VTEP to which a host sends packets for another one's container, "" without an FDB entry."""
         return {
             (a, b): namespace.vtep_of(endpoint.address, endpoint.mac)
@@ -61,7 +61,7 @@ class Tunnels:
         """Pairs whose first host still has no neighbour entry for the container of the second."""
         return frozenset(
             (a, b)
-            for a, b in self.rows
+            for a, b in self.fdb
             if self.after[a].bridged and not self.after[a].knows(self.endpoints[b].address)
         )
 
@@ -76,10 +76,10 @@ class Tunnels:
 
     def verdict(self, pair: Directed) -> Verdict | None:
         """Of the check ``vxlan``: the entry leads to the other host, and packets went through the device."""
-        if pair not in self.rows:
+        if pair not in self.fdb:
             return None
         source, target = pair
-        entry, evidence = self.rows[pair], self.evidence(source)
+        entry, evidence = self.fdb[pair], self.evidence(source)
         if not entry:
             return Verdict(False, "no FDB entry")
         if evidence.sent > 0:

@@ -24,7 +24,6 @@ from overweave.core.command import Result, query
 from overweave.networks.trace.build import (
     after_lookup,
     network_of,
-    place_of,
     places,
     size_of,
     way,
@@ -456,7 +455,7 @@ def sights(trace, *, requests, replies, length=84):
     for reply, count, hops in ((False, requests, wire), (True, replies, wire[::-1])):
         for n, hop in enumerate(hops[:count]):
             outer = "10.0.0.1 -> 10.0.0.2, VNI 256" if hop.kind is Kind.UNDERLAY else ""
-            found.append(Sight(place_of(hop.space), hop.index, reply, 100 + n / 1000, length, 64, outer))
+            found.append(Sight(hop.space, hop.index, reply, 100 + n / 1000, length, 64, outer))
     return found
 
 
@@ -534,7 +533,7 @@ def test_large_packets_are_looked_for_where_small_ones_pass():
 def test_what_was_not_watched_is_told_and_blamed_for_nothing():
     trace = traced(DEAD, DEAD)
     blind = places(trace)[1]
-    seen = [s for s in sights(trace, requests=5, replies=0) if s.place != blind]
+    seen = [s for s in sights(trace, requests=5, replies=0) if s.space != blind]
     found = with_capture(trace, Capture(tuple(seen), {blind: "no packet socket"}), 4789)
     assert (found.broken.kind, found.broken.space.host) == (Kind.VXLAN, "host2")
     unseen = [hop.name for hop in found.there.hops if hop.wire and hop.seen is None]

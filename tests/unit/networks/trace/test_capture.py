@@ -7,10 +7,11 @@ from tests.unit.remote.facts.streams import Place as Host
 
 from overweave.core.errors import Refused
 from overweave.core.parallel import Cancel
-from overweave.networks.trace.capture import Place, Report, Sight, watch
+from overweave.networks.trace.capture import Report, Sight, watch
+from overweave.networks.trace.model import Space
 
 TOKEN = "00112233445566aa"
-AT = Place("host1", "/proc/self/ns/net", 7)
+AT = Space("host1", "own", "", 7)
 
 
 def reported(*lines):

@@ -44,7 +44,7 @@ def test_packets_in_clear_are_looked_for_where_there_are_packets():
 
 def test_the_rest_is_kept():
     made = choose("dns", timeout=0.1, repeat=1000, fresh=True)
-    assert (made.patience, made.repeat, made.fresh) == (0.1, 1000, True)
+    assert (made.timeout, made.repeat, made.fresh) == (0.1, 1000, True)
 
 
 @pytest.mark.parametrize(

@@ -47,7 +47,7 @@ PATTERNS = [
     (
         "vxlan-port",
         {"red": DEAD, "under": ("udp-4789",)},
-        {"rows": {("a", "b"): "10.0.0.2"}},
+        {"fdb": {("a", "b"): "10.0.0.2"}},
         "VXLAN packets don't arrive on the underlay, others do (moby#29979, moby#33416): "
         "open UDP 4789 from 10.0.0.1 to 10.0.0.2; `fab preflight` names the rule that drops it",
     ),
@@ -63,48 +63,48 @@ PATTERNS = [
     (
         "gossip-split",
         {"red": DEAD, "under": ()},
-        {"unseen": {"a": ("b",)}, "rows": {("a", "b"): ""}},
+        {"unseen": {"a": ("b",)}, "fdb": {("a", "b"): ""}},
         "the gossip is split: their engines don't see each other (moby#35807, libnetwork#962): "
         "`fab repair` fixes it without a restart",
     ),
     (
         "device-down",
         {"red": DEAD, "under": ()},
-        {"down": frozenset({"b"}), "rows": {("a", "b"): "10.0.0.2"}},
+        {"down": frozenset({"b"}), "fdb": {("a", "b"): "10.0.0.2"}},
         "the vxlan device in the overlay's namespace is down: `fab trace` shows it and the command that "
         "brings it up",
     ),
     (
         "row-wrong",
         {"red": (*DEAD, "vxlan"), "under": ()},
-        {"rows": {("a", "b"): "10.0.0.3"}},
+        {"fdb": {("a", "b"): "10.0.0.3"}},
         "the FDB entry points to another host (moby#52661): `fab repair` writes the right one",
     ),
     (
         "row-missing",
         {"red": (*DEAD, "vxlan"), "under": ()},
-        {"rows": {("a", "b"): ""}},
+        {"fdb": {("a", "b"): ""}},
         "the FDB entry is missing (moby#35807, moby#52661): "
         "`fab repair` writes it; if names are missing too, `fab doctor` checks the gossip",
     ),
     (
         "row-missing",
         {"red": ("icmp", "vxlan"), "wanted": ("icmp", "vxlan")},
-        {"rows": {("a", "b"): ""}},
+        {"fdb": {("a", "b"): ""}},
         "the FDB entry is missing (moby#35807, moby#52661): "
         "`fab repair` writes it; if names are missing too, `fab doctor` checks the gossip",
     ),
     (
         "row-missing",
         {"red": DEAD, "under": ()},
-        {"rows": {("a", "b"): "10.0.0.2"}, "unknown": frozenset({("a", "b")})},
+        {"fdb": {("a", "b"): "10.0.0.2"}, "unknown": frozenset({("a", "b")})},
         "the neighbour entry is missing, and the engine finds nobody who knows the address (moby#35807): "
         "`fab repair` writes it",
     ),
     (
         "vxlan-swallowed",
         {"red": DEAD, "under": ()},
-        {"rows": {("a", "b"): "10.0.0.2"}},
+        {"fdb": {("a", "b"): "10.0.0.2"}},
         "the FDB entries are right, other VXLAN packets arrive, these don't: they come from another "
         "address than "
         "the entries have, or a device on the path is down: `fab doctor` names routes with another source "
@@ -114,7 +114,7 @@ PATTERNS = [
     (
         "vxlan-lost",
         {"red": DEAD},
-        {"rows": {("a", "b"): "10.0.0.2"}},
+        {"fdb": {("a", "b"): "10.0.0.2"}},
         "the FDB entries are right and packets don't arrive (moby#29979, moby#33416): "
         "open UDP 4789 from 10.0.0.1 to 10.0.0.2; `fab preflight` names the rule that drops it",
     ),
@@ -158,7 +158,7 @@ PATTERNS = [
     (
         "stream",
         {"red": ("tcp",), "under": ("tcp-7946",)},
-        {"unseen": {"a": ("b",)}, "rows": {("a", "b"): ""}},
+        {"unseen": {"a": ("b",)}, "fdb": {("a", "b"): ""}},
         "TCP connects and its data does not arrive whole (moby#41775, moby#46385): "
         "if the NIC offloads segmentation: `ethtool -K INTERFACE tso off gso off` on both",
     ),
@@ -172,12 +172,12 @@ PATTERNS = [
     (
         "other-address",
         {"red": ("vxlan",)},
-        {"rows": {("a", "b"): "10.9.9.9"}},
+        {"fdb": {("a", "b"): "10.9.9.9"}},
         "packets pass, but the FDB entry points to an address that the host does not advertise (moby#17248): "
         "`fab status` shows what the engines advertise; `fab repair` writes the right entry",
     ),
     ("unexplained", {"red": ("udp",)}, {}, UNEXPLAINED),
-    ("unexplained", {"red": ("vxlan",)}, {"rows": {("a", "b"): "10.0.0.2"}}, UNEXPLAINED),
+    ("unexplained", {"red": ("vxlan",)}, {"fdb": {("a", "b"): "10.0.0.2"}}, UNEXPLAINED),
     (
         "loss",
         {"loss": 0.3, "red": ("tcp",)},
@@ -205,11 +205,11 @@ def mirrored(context):
     other = {"a": "b", "b": "a"}
     rows = {
         (other[a], other[b]): VTEPS["a"] if row == VTEPS["b"] else row
-        for (a, b), row in context.get("rows", {}).items()
+        for (a, b), row in context.get("fdb", {}).items()
     }
     largest = {(other[a], other[b]): size for (a, b), size in context.get("largest", {}).items()}
     return context | {
-        "rows": context.get("rows", {}) | rows,
+        "fdb": context.get("fdb", {}) | rows,
         "largest": context.get("largest", {}) | largest,
         "unknown": frozenset(p for a, b in context.get("unknown", ()) for p in ((a, b), (b, a))),
     }
@@ -240,7 +240,7 @@ def test_in_a_tunnel_nobody_is_told_to_open_the_ports_of_the_overlay(under):
 
 def test_entries_that_the_other_direction_lacks_follow_from_the_tunnel():
     pairs = [pair("a", "b", red=DEAD, under=("udp-4789",)), pair("b", "a", red=DEAD, under=())]
-    assert [cause.rule for cause in of(pairs, tunnel=51820, rows={("b", "a"): ""})] == ["tunnel-path"]
+    assert [cause.rule for cause in of(pairs, tunnel=51820, fdb={("b", "a"): ""})] == ["tunnel-path"]
 
 
 def test_every_rule_has_a_pattern():
@@ -255,7 +255,7 @@ def test_a_green_matrix_has_no_cause():
 
 def test_where_answers_alone_are_missing_the_other_direction_is_blamed():
     answers = ("icmp", "connect", "tcp", "mtu")
-    found = of([pair("a", "b", red=DEAD), pair("b", "a", red=answers)], rows={("a", "b"): ""})
+    found = of([pair("a", "b", red=DEAD), pair("b", "a", red=answers)], fdb={("a", "b"): ""})
     assert [(c.rule, c.where) for c in found] == [("row-missing", "a -> b")]
 
 
@@ -285,7 +285,7 @@ def fleet(hosts, ill, red=DEAD):
 )
 def test_pairs_are_told_by_the_widest_place_that_they_fill(hosts, red, places):
     pairs = fleet(hosts, red)
-    found = of(pairs, rows={(p.source, p.target): "" for p in pairs})
+    found = of(pairs, fdb={(p.source, p.target): "" for p in pairs})
     assert [c.where for c in found] == places
     assert {c.rule for c in found} == {"row-missing"}
     blamed = [pair for c in found for pair in c.pairs]
@@ -296,7 +296,7 @@ def test_the_ends_of_a_place_are_in_its_words():
     def fix(red):
         pairs = fleet("abc", red)
         rows = {(p.source, p.target): VTEPS[p.target] for p in pairs}
-        (cause,) = of(pairs, rows=rows)
+        (cause,) = of(pairs, fdb=rows)
         return cause.fix.partition(";")[0]
 
     assert fix(lambda a, b: True) == "open UDP 4789 from any host to any other"
@@ -310,7 +310,7 @@ def test_the_smallest_of_the_largest_packets_is_told_and_a_host_without_an_addre
     pairs = fleet("abc", lambda a, b: b == "b", red=("mtu",))
     (cause,) = of(pairs, largest={("a", "b"): 1420, ("c", "b"): 1400, ("a", "c"): 1300})
     assert "the underlay carries 1400 bytes at most" in cause.seen
-    context = Context({"b": "10.0.0.2"}, rows={("a", "b"): "10.0.0.2"})
+    context = Context({"b": "10.0.0.2"}, fdb={("a", "b"): "10.0.0.2"})
     found = causes(matrix(pair("a", "b", red=DEAD)), context)
     assert "from a to 10.0.0.2" in found[0].fix
 
@@ -322,7 +322,7 @@ def test_the_inventorys_network_is_no_remedy_for_the_mtu_of_another():
 
 def test_a_fault_of_two_kinds_is_two_causes():
     pairs = [pair("a", "b", red=DEAD), pair("b", "a", red=("mtu",))]
-    found = of(pairs, rows={("a", "b"): ""})
+    found = of(pairs, fdb={("a", "b"): ""})
     assert [(c.rule, c.where) for c in found] == [("row-missing", "a -> b"), ("mtu", "b -> a")]
 
 
@@ -357,7 +357,7 @@ def test_whatever_is_red_has_a_cause_or_its_other_direction_has_one(data):
     address = st.sampled_from([*VTEPS.values(), "", "10.9.9.9"])
     context = Context(
         VTEPS,
-        rows=data.draw(st.dictionaries(st.sampled_from(ends), address)),
+        fdb=data.draw(st.dictionaries(st.sampled_from(ends), address)),
         unseen=data.draw(st.dictionaries(st.sampled_from(hosts), st.sets(st.sampled_from(hosts)).map(tuple))),
         lost=data.draw(st.dictionaries(st.sampled_from(hosts), st.just("x"), max_size=1)),
     )

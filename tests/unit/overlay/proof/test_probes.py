@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+
 import pytest
 from tests.contract.fakes import FakeEngine, saved_image
 
@@ -9,7 +11,7 @@ from overweave.core.errors import EngineError, Interrupted, OverweaveError
 from overweave.core.model import PROBE_LABEL, Archive
 from overweave.core.parallel import Cancel
 from overweave.overlay.proof.agents import ProbeEndpoint
-from overweave.overlay.proof.probes import LIFETIME, find_endpoint, probe_spec, running_probes, serving
+from overweave.overlay.proof.probes import LIFETIME, find_endpoint, probe_spec, running_probes
 
 IMAGE = "busybox:1.36"
 NETWORK = {"Name": "blue", "Driver": "overlay", "IPAM": {"Config": []}, "Options": {}}
@@ -41,8 +43,11 @@ def hosts(tmp_path):
     return made
 
 
+@contextlib.contextmanager
 def start(hosts, cancel=None):
-    return running_probes(hosts, image=IMAGE, network="blue", port=20070, cancel=cancel or Cancel())
+    modes = dict.fromkeys(hosts, "blue")
+    with running_probes(hosts, modes, image=IMAGE, port=20070, cancel=cancel or Cancel()) as names:
+        yield {host: find_endpoint(hosts[host].engine, host, name, "blue") for host, name in names.items()}
 
 
 def interrupt(cancel):
@@ -95,14 +100,14 @@ def test_they_are_removed_after_an_error_and_after_ctrl_c(hosts):
 
 def test_a_server_beside_a_container_that_stands_takes_no_address(hosts):
     with start(hosts) as stands:
-        before = there(hosts)
-        with serving(hosts, stands, image=IMAGE, port=20071, cancel=Cancel()):
+        before, beside = there(hosts), {host: f"container:{s.name}" for host, s in stands.items()}
+        with running_probes(hosts, beside, image=IMAGE, port=20071, cancel=Cancel()):
             (new,) = set(there({"a": hosts["a"]})) - set(before)
             found = hosts["a"].engine.container(new[1:])
             assert found["State"]["Running"]
             assert found["NetworkSettings"]["Networks"] == {}
         assert there(hosts) == before
-    gone = serving(hosts, stands, image=IMAGE, port=20071, cancel=Cancel())
+    gone = running_probes(hosts, beside, image=IMAGE, port=20071, cancel=Cancel())
     with pytest.raises(OverweaveError, match=r"a: starting container overweave-probe-[0-9a-f]{8}-a: No such"):
         gone.__enter__()
     assert there(hosts) == [], "what was made and could not be started is removed, too"

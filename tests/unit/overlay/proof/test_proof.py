@@ -13,10 +13,10 @@ from overweave.core.model import PROBE_LABEL, Access, Archive, Host
 from overweave.core.names import container_name
 from overweave.core.parallel import Cancel
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice, choose
+from overweave.overlay.proof.diagnose import causes
 from overweave.overlay.proof.matrix import CHECKS, HEAVY, RING, Evidence, Isolation, Traffic, Verdict
-from overweave.overlay.proof.pairs import explained, left_out, prove, wanted_checks
+from overweave.overlay.proof.pairs import left_out, prove, wanted_checks
 from overweave.overlay.proof.place import Place
-from overweave.overlay.proof.signs import Context
 from overweave.overlay.proof.watch import Encryption
 
 IMAGE, MTU = "busybox:1.36", 1450
@@ -255,10 +255,10 @@ def test_it_is_made_between_the_containers_that_stand_on_the_network(fleet):
     assert not fleet.made()
     assert (matrix.network, matrix.hosts, len(matrix.pairs)) == ("blue", NAMES, 6)
     assert matrix.between == "containers that stand on the network"
-    assert (matrix.checks, matrix.left_out, matrix.isolation, seen.lost) == (CHECKS, {}, (), {})
+    assert (matrix.checks, matrix.left_out, matrix.isolation, seen.context.lost) == (CHECKS, {}, (), {})
     assert matrix.pair("a", "b").checks["vxlan"] == Verdict(True, "VNI 256 to 10.0.0.2")
     assert matrix.evidence == {name: Evidence(256, at, 50, 0) for name, at in VTEPS.items()}
-    assert seen.rows == {(a, b): VTEPS[b] for a in NAMES for b in NAMES if a != b}
+    assert seen.context.fdb == {(a, b): VTEPS[b] for a in NAMES for b in NAMES if a != b}
     assert fleet.said == ["proof: 6 directed pairs"]
 
 
@@ -278,10 +278,7 @@ def test_a_red_check_is_red_in_its_pair_and_nowhere_else_and_has_a_cause(fleet, 
     fleet.hosts["b"].red = {("c:1", check)}
     seen = fleet.prove()
     assert red(seen.matrix) == {("b", "c:1"): (check,)}
-    matrix = explained(seen, Context(VTEPS), {("b", "c:1"): {"icmp": Verdict(True, "x")}})
-    assert [cause.pairs for cause in matrix.causes] == [(("b", "c:1"),)]
-    assert matrix.pair("b", "c:1").underlay == {"icmp": Verdict(True, "x")}
-    assert matrix.pair("c:1", "b").underlay == {}
+    assert [cause.pairs for cause in causes(seen.matrix, seen.context)] == [(("b", "c:1"),)]
 
 
 def test_a_missing_row_and_a_row_to_another_host_are_red_and_say_so(fleet):
@@ -293,8 +290,8 @@ def test_a_missing_row_and_a_row_to_another_host_are_red_and_say_so(fleet):
     assert checks["a", "b"] == Verdict(False, "no FDB entry")
     assert checks["b", "a"] == Verdict(False, "VNI 256 to 10.0.0.99")
     assert checks["a", "c:1"].ok
-    assert (seen.rows["a", "b"], seen.rows["b", "a"]) == ("", "10.0.0.99")
-    found = {(c.rule, c.where) for c in explained(seen, Context(VTEPS), {}).causes}
+    assert (seen.context.fdb["a", "b"], seen.context.fdb["b", "a"]) == ("", "10.0.0.99")
+    found = {(c.rule, c.where) for c in causes(seen.matrix, seen.context)}
     assert found == {("row-missing", "a -> b"), ("other-address", "from b")}
 
 
@@ -312,7 +309,7 @@ def test_a_host_without_the_networks_namespace_has_no_rows(fleet):
     fleet.hosts["a"].namespace = False
     seen = fleet.prove()
     assert red(seen.matrix) == dict.fromkeys([("a", "b"), ("a", "c:1")], ("vxlan",))
-    assert not [pair for pair in seen.rows if pair[0] == "a"]
+    assert not [pair for pair in seen.context.fdb if pair[0] == "a"]
     assert seen.matrix.evidence["a"] == Evidence(0, "10.0.0.1", 0, 0)
 
 
@@ -321,10 +318,10 @@ def test_a_host_that_is_lost_is_red_both_ways_and_named(fleet, at):
     fleet.stand(*NAMES)
     fleet.hosts["b"].lost = at
     seen = fleet.prove()
-    assert seen.lost == {"b": "its checks ended early"}
+    assert seen.context.lost == {"b": "its checks ended early"}
     assert all("b" in pair for pair in red(seen.matrix))
     assert {("a", "b"), ("c:1", "b")} <= red(seen.matrix).keys()
-    (cause,) = explained(seen, Context(VTEPS), {}).causes
+    (cause,) = causes(seen.matrix, seen.context)
     assert cause.rule == "silent-host"
     assert cause.seen == "some checks could not be made there: its checks ended early"
 
@@ -379,8 +376,8 @@ def test_a_packet_in_clear_makes_it_red_and_so_does_no_packet_at_all(fleet, send
         "b": wrong,
         "c:1": "",
     }
-    causes = explained(seen, Context(VTEPS), {}).causes
-    assert [(c.rule, c.where) for c in causes] == ([("clear", "b")] if sends[0] else [])
+    found = causes(seen.matrix, seen.context)
+    assert [(c.rule, c.where) for c in found] == ([("clear", "b")] if sends[0] else [])
 
 
 def test_what_a_host_reached_before_it_was_lost_is_not_forgotten(fleet):
@@ -405,9 +402,9 @@ def test_busybox_checks_the_pairs_of_a_host_without_python_and_no_others(fleet):
     assert {tried.source for tried in matrix.isolation} == matrix.traffic.keys() == {"a", "c:1"}
     assert (matrix.left_out, matrix.without_perl) == ({}, ("b",))
     assert matrix.between == "containers that stand on the network"
-    assert seen.lost == {}
+    assert seen.context.lost == {}
     assert fleet.said == ["proof: 6 directed pairs", "no Python on b: checking these pairs with busybox"]
-    assert seen.rows["a", "b"] == VTEPS["b"]
+    assert seen.context.fdb["a", "b"] == VTEPS["b"]
 
 
 def test_without_python_and_without_a_check_that_is_left_nothing_is_green(fleet):

@@ -49,7 +49,7 @@ def test_the_underlay_and_the_other_direction():
 )
 def test_the_row_to_the_other_host(row, sign):
     rows = {("b", "a"): "10.9.9.9"} | ({("a", "b"): row} if row is not None else {})
-    found = signs(pair("a", "b"), rows=rows) & {FDB_RIGHT, FDB_WRONG, FDB_MISSING}
+    found = signs(pair("a", "b"), fdb=rows) & {FDB_RIGHT, FDB_WRONG, FDB_MISSING}
     assert found == ({sign} if sign else set())
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import replace
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from ipaddress import ip_address
 
 from overweave.core.findings import Severity
@@ -17,9 +17,9 @@ from overweave.remote.facts.question import ask_all
 from overweave.remote.facts.swarm.balancer import GET_IPVS, HAS_IPVS
 from overweave.remote.firewall.judge import Dropped, drops
 from overweave.remote.firewall.remedy import culprit, remedy
-from overweave.remote.firewall.rules import Packet
+from overweave.remote.firewall.rules import Packet, Table
+from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
-from .published import Published, drops_published
 from .site import Site
 
 NO_INGRESS = (
@@ -35,6 +35,15 @@ BELOW = (
     "run `fab validate-overlay` to test the network below the services, and `fab preflight` to find firewall "
     "rules that drop a port"
 )
+
+
+@dataclass(frozen=True)
+class Published:
+    """A TCP port of a host. ``target`` is the task's port, 0 for the routing mesh, which keeps the number."""
+
+    port: int
+    target: int = 0
+    bridge: str = GATEWAY_BRIDGE
 
 
 def no_ipvs(hosts: Iterable[str]) -> str:
@@ -90,4 +99,19 @@ def _dropped(
             call = Packet("tcp", here, there, port.port, interface, outgoing=True)
             yield from ((drop, call) for drop in drops(rules.tables, call) if drop.certain)
         for port in ports.get(host, ()):
-            yield from drops_published(rules.tables, Packet("tcp", there, here, port.port, interface), port)
+            yield from _drops_published(rules.tables, Packet("tcp", there, here, port.port, interface), port)
+
+
+def _drops_published(
+    tables: Sequence[Table], packet: Packet, to: Published
+) -> Iterator[tuple[Dropped, Packet]]:
+    """Each drop, with the packet as the rule sees it. The engine rewrites the destination and forwards the
+    packet to a bridge, so it meets the rules for forwarded packets, not those for the host's own ports."""
+    yield from (
+        (drop, packet) for drop in drops(tables, packet) if drop.certain and drop.chain.hook != "input"
+    )
+    forwarded = replace(packet, port=to.target or to.port, forwarded_to=to.bridge, dnat=True)
+    for drop in drops(tables, forwarded):
+        # Docker's manual has users match the first port with --ctorigdstport, which is not judged.
+        if drop.certain or (drop.rule and str(packet.port) in drop.rule.text.split()):
+            yield drop, forwarded

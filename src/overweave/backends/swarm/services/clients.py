@@ -18,7 +18,6 @@ from overweave.core.waiting import wait_until
 from overweave.overlay.knocks import Spot
 from overweave.overlay.session import Session
 from overweave.remote.facts import containers
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.swarm import services
 
 from . import temporary
@@ -31,29 +30,26 @@ Clients = Mapping[str, Mapping[str, Spot | str]]
 @contextlib.contextmanager
 def on_networks(session: Session, site: Site, networks: Mapping[str, str]) -> Iterator[Clients]:
     """``networks`` are names by id. Raises `EngineError` if the manager refuses a service."""
-    clients = {id_: _there(session, site, id_, name) for id_, name in networks.items()}
+    clients = {id_: _existing(session, site, id_, name) for id_, name in networks.items()}
     lacking = {id_: hosts for id_, its in clients.items() if (hosts := [h for h in its if not its[h]])}
     run, image = token_hex(4), session.fleet.images.probe
     bodies = [
         temporary.body(f"overweave-probe-{run}-{n}", image, id_, run, besides=site.besides(hosts))
         for n, (id_, hosts) in enumerate(lacking.items())
     ]
-    with temporary.created(
-        session.hosts, site.manager, bodies, run, clock=session.clock, cancel=session.cancel
-    ) as ids:
+    with temporary.created(session, site.manager, bodies, run) as ids:
         for service, (id_, hosts) in zip(ids, lacking.items(), strict=True):
             session.progress("", f"starting a client on {networks[id_]} on {', '.join(hosts)}")
             clients[id_] |= _started(session, site, service, id_, hosts)
         yield clients
 
 
-def _there(session: Session, site: Site, network_id: str, network: str) -> dict[str, Spot | str]:
+def _existing(session: Session, site: Site, network_id: str, network: str) -> dict[str, Spot | str]:
     """Has "" for a host that needs a client, and can get one."""
 
     def find_spot(host: str) -> Spot | str:
-        engine = site.facts.hosts[host].engine
         # The oldest first: it is the least likely to end meanwhile.
-        for its in reversed(engine.containers if isinstance(engine, Engine) else ()):
+        for its in reversed(site.facts.hosts[host].containers):
             fits = its.running and network in its.networks and PROBE_LABEL not in its.labels
             if fits and (spot := _spot(session, host, its.name, network_id)):
                 return spot

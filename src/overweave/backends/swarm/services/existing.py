@@ -20,11 +20,11 @@ from overweave.remote.facts.swarm import services
 from overweave.remote.facts.swarm.services import Port, Service
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
-from . import causes, clients, large, ways
+from . import causes, clients, large, paths
+from .causes import Published
 from .clients import Clients
 from .large import Page
 from .matrix import LARGE, NEEDS_IPVS
-from .published import Published
 from .results import ExistingProof, Proven, Way
 from .site import Site, site_of
 
@@ -87,15 +87,17 @@ def _prove_one(session: Session, site: Site, id_: str, name: str, places: Client
         if service is None:
             return Proven(Placed(Service(name)), (), (NotChecked(detail="it was removed meanwhile"),))
         placed = find_tasks(session, service, site.nodes)
-        planned = ways.plan(placed, site, places)
-        done = send_probes(session, ways.wanted(planned, turns * len(service.running)), placed.spots)
-        tried = tuple(ways.judge(way, placed, done) for way in planned)
-        if not any(way.red for way in tried):
+        planned = paths.plan(placed, site, places)
+        done = send_probes(session, paths.wanted(planned, turns * len(service.running)), placed.spots)
+        tried = tuple(paths.judge(path, placed, done) for path in planned)
+        if not any(path.red for path in tried):
             break
-    return Proven(placed, tried, tuple(_problems(site, placed.service, done.watched, has_ways=bool(tried))))
+    return Proven(placed, tried, tuple(_problems(site, placed.service, done.watched, has_paths=bool(tried))))
 
 
-def _problems(site: Site, service: Service, watched: Collection[str], *, has_ways: bool) -> Iterator[Verdict]:
+def _problems(
+    site: Site, service: Service, watched: Collection[str], *, has_paths: bool
+) -> Iterator[Verdict]:
     see = f"see `docker service ps --no-trunc {service.name}` on {site.manager}"
     wanted = max(service.replicas, len(service.tasks))
     if len(service.running) < wanted:
@@ -103,10 +105,10 @@ def _problems(site: Site, service: Service, watched: Collection[str], *, has_way
         yield Verdict(False, f"{len(service.running)} of {wanted} tasks run: {why}; {see}")
     elif not wanted:
         yield NotChecked(detail="it has no task that runs")
-    elif not has_ways:
+    elif not has_paths:
         yield NotChecked(detail="it is on no overlay network, and publishes no port")
-    nodes = site.facts.swarm.nodes if site.facts.swarm else {}
-    unseen = [task for task in service.running if task.name not in watched and has_ways]
+    nodes = site.facts.nodes
+    unseen = [task for task in service.running if task.name not in watched and has_paths]
     if outside := some(nodes[t.node].name for t in unseen if t.node in nodes and t.node not in site.nodes):
         yield NotChecked(
             detail=f"tasks run on {outside}, outside these hosts: add them to the inventory or -H"
@@ -128,7 +130,7 @@ def _with_page(session: Session, site: Site, proven: Proven, page: Page) -> Prov
     port = _port_of(service, page)
     if port is None or not service.running:
         return proven
-    if any(way.red and way.at == ways.port_label(port) for way in proven.ways):
+    if any(path.red and path.at == paths.port_label(port) for path in proven.ways):
         checks: dict[str, Verdict] = dict.fromkeys(session.hosts, large.AFTER_SMALL)
     else:
         times = max(Counter(task.node for task in service.running).values()) + 1
@@ -138,44 +140,43 @@ def _with_page(session: Session, site: Site, proven: Proven, page: Page) -> Prov
 
 
 def _explained(session: Session, site: Site, proof: ExistingProof) -> ExistingProof:
-    red = [(its.placed.service, way) for its in proof.services for way in its.ways if way.red]
+    red = [(its.placed.service, path) for its in proof.services for path in its.ways if path.red]
     if not red:
         return proof
     ports = {
-        host: [port for service, way in red for port in _published(service, way, node)]
+        host: [port for service, path in red for port in _published(service, path, node)]
         for node, host in site.nodes.items()
     }
-    without = causes.without_ipvs(session) if any(way.kind in NEEDS_IPVS for _, way in red) else ()
+    without = causes.without_ipvs(session) if any(path.kind in NEEDS_IPVS for _, path in red) else ()
     found = list(causes.firewalls(session, site, ports, without))
     if any(large.STALLS in its.detail for its in proof.verdicts if is_red(its)):
         found.append(causes.TOO_LARGE)
-    rest = [(service, way) for service, way in red if not (without and way.kind in NEEDS_IPVS)]
-    found = found or list(dict.fromkeys(_next_step(service, way) for service, way in rest))
+    rest = [(service, path) for service, path in red if not (without and path.kind in NEEDS_IPVS)]
+    found = found or list(dict.fromkeys(_next_step(service, path) for service, path in rest))
     return replace(
         proof, causes=(*([causes.no_ipvs(without)] if without else []), *found), without_ipvs=without
     )
 
 
-def _published(service: Service, way: Way, node: str) -> Iterator[Published]:
+def _published(service: Service, path: Way, node: str) -> Iterator[Published]:
     """The ports of a node that belong to a path."""
     on_overlay = service.networks or any(port.mesh for port in service.ports)
-    for port in (port for port in service.ports if ways.port_label(port) == way.at):
+    for port in (port for port in service.ports if paths.port_label(port) == path.at):
         if port.mesh:
             yield Published(port.published)
             continue
         for task in service.running:
-            if task.node == node and (its := ways.published_by(task, port)):
+            if task.node == node and (its := paths.published_by(task, port)):
                 yield Published(its.published, its.target, GATEWAY_BRIDGE if on_overlay else "docker0")
 
 
-def _next_step(service: Service, way: Way) -> str:
-    if way.at in service.networks.values():
+def _next_step(service: Service, path: Way) -> str:
+    if path.at in service.networks.values():
         return f"`fab trace CONTAINER {service.name}` shows where it breaks, for a container on a red host"
-    if any(NOT_LISTENING in verdict.detail for verdict in way.checks.values()):
-        return (
-            f"{service.name} publishes {way.at}: let its program listen there at 0.0.0.0, or publish its port"
-        )
+    if any(NOT_LISTENING in verdict.detail for verdict in path.checks.values()):
+        fix = "let its program listen there at 0.0.0.0, or publish its port"
+        return f"{service.name} publishes {path.at}: {fix}"
     return (
-        f"no rule on the hosts was found to drop {way.at}: open the port in firewalls between the hosts, and "
-        "run `fab doctor` to check the swarm"
+        f"no rule on the hosts was found to drop {path.at}: open the port in firewalls between the hosts, "
+        "and run `fab doctor` to check the swarm"
     )

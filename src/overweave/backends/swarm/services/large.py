@@ -21,7 +21,7 @@ SIZE = 3_000_000
 LEAST = 10_000
 """Bytes that fill a packet of any MTU."""
 HEAD = 1 << 16
-PATIENCE, SECONDS = 8, 60
+STALL_SECONDS, SECONDS = 8, 60
 """Seconds without a byte, and for a whole answer."""
 STALLS = "the answer stalls"
 AFTER_SMALL = NotChecked(detail="small calls have to pass the routing mesh first")
@@ -70,7 +70,7 @@ def _fetch(session: Session, host: str, address: str, page: Page) -> Verdict:
     data, deadline = bytearray(), session.clock.monotonic() + SECONDS
     try:
         with contextlib.closing(session.hosts[host].stream(address, page.port)) as stream:
-            stream.settimeout(PATIENCE)
+            stream.settimeout(STALL_SECONDS)
             server = with_port(address, page.port)
             stream.sendall(f"GET {page.path} HTTP/1.0\r\nHost: {server}\r\n\r\n".encode())
             while len(data) < SIZE + HEAD and (chunk := stream.recv(1 << 16)):

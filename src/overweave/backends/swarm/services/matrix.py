@@ -30,7 +30,7 @@ class ServiceProof:
     network: str
     hosts: tuple[str, ...]
     checks: Mapping[str, Mapping[str, Verdict]]
-    without_ipvs: tuple[str, ...] = field(default=())
+    without_ipvs: tuple[str, ...] = ()
     seconds: float = 0.0
     without_ingress: bool = False
     large: Mapping[str, Verdict] = field(default_factory=dict)
@@ -97,12 +97,12 @@ def judge_virtual_address(
     if len(answers) > 1:
         return Verdict(False, f"{len(answers)} addresses instead of one: {', '.join(sorted(answers))}")
     (address,) = answers
-    heard = {host for _, host in _answered(answers, nodes)}
-    if not heard:
+    answering = {host for _, host in _answered(answers, nodes)}
+    if not answering:
         return Verdict(False, f"no answer at {address}")
-    if len(heard) < least:
-        return Verdict(False, f"only the replica on {', '.join(sorted(heard))} answers at {address}")
-    return Verdict(True, f"{len(heard)} replicas answer at {address}")
+    if len(answering) < least:
+        return Verdict(False, f"only the replica on {', '.join(sorted(answering))} answers at {address}")
+    return Verdict(True, f"{len(answering)} replicas answer at {address}")
 
 
 def _answered(answers: Mapping[str, tuple[str, ...]], nodes: Mapping[str, str]) -> set[tuple[str, str]]:
@@ -116,7 +116,9 @@ def judge_ports(answers: Mapping[str, str], nodes: Mapping[str, str], *, own: bo
     silent = sorted(host for host, word in answers.items() if not word)
     if silent:
         return Verdict(False, f"no answer at {', '.join(silent)}")
-    astray = sorted(h for h, word in answers.items() if (nodes.get(word) != h if own else word not in nodes))
-    if astray:
-        return Verdict(False, f"the wrong program answers at {', '.join(astray)}")
+    misdirected = sorted(
+        h for h, word in answers.items() if (nodes.get(word) != h if own else word not in nodes)
+    )
+    if misdirected:
+        return Verdict(False, f"the wrong program answers at {', '.join(misdirected)}")
     return Verdict(True, f"{len(answers)} hosts answer")

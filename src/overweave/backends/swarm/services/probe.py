@@ -12,25 +12,18 @@ from overweave.core.command import change_script
 from overweave.core.errors import ConnectionProblem, DeadlineExceeded, NoWayToPorts
 from overweave.core.parallel import Cancel, each
 from overweave.core.printable import one_line
-from overweave.core.protocols import Clock, Engine, Progress, Reader, Writer
+from overweave.core.protocols import Clock, Engine, Reader
 from overweave.core.render import script
 from overweave.core.waiting import wait_until
 from overweave.overlay.proof.busybox import EXEC
 from overweave.overlay.proof.matrix import Verdict, neighbours
+from overweave.overlay.proof.place import stands
+from overweave.overlay.session import Session
 from overweave.remote.facts.swarm.services import inspect
 
-from . import temporary
+from . import matrix, temporary
 from .large import SIZE
-from .matrix import (
-    HOST_PORT,
-    KINDS,
-    MESH_PORT,
-    ROBIN,
-    VIRTUAL,
-    judge_ports,
-    judge_round_robin,
-    judge_virtual_address,
-)
+from .matrix import HOST_PORT, KINDS, MESH_PORT, ROBIN, VIRTUAL
 from .site import Site
 from .temporary import RUNNING_SECONDS
 
@@ -42,7 +35,7 @@ ANSWER_LARGE = (
     "read -r line; read -r line; read -r line; "
     f'printf "HTTP/1.0 200 OK\\r\\nContent-Length: {SIZE}\\r\\n\\r\\n"; head -c {SIZE} /dev/zero'
 )
-PATIENCE = 3
+TIMEOUT = 3
 """Seconds that a connection may take to answer."""
 MOST = 64
 """The most connections to a virtual address. Twice the number of replicas reaches each: they take turns."""
@@ -86,17 +79,13 @@ def spec(
 
 @contextlib.contextmanager
 def running(
-    writers: Mapping[str, Writer],
+    session: Session,
     manager: str,
     nodes: Mapping[str, str],
-    *,
-    image: str,
     network_id: str,
-    clock: Clock,
-    cancel: Cancel,
-    progress: Progress,
-    mesh: bool = True,
-    besides: Sequence[str] = (),
+    *,
+    mesh: bool,
+    besides: Sequence[str],
 ) -> Iterator[Running]:
     """Run a service of each mode with a replica on all hosts, for the length of a block. ``manager``: the
     host whose engine creates them; ``nodes``: hosts by the id of their node; ``mesh``: see `spec`.
@@ -107,13 +96,13 @@ def running(
     run = token_hex(4)
     names = (f"overweave-probe-{run}-robin", f"overweave-probe-{run}-virtual")
     bodies = [
-        spec(name, image, network_id, run, mode=mode, mesh=mesh, besides=besides)
+        spec(name, session.fleet.images.probe, network_id, run, mode=mode, mesh=mesh, besides=besides)
         for name, mode in zip(names, ("dnsrr", "vip"), strict=True)
     ]
-    with temporary.created(writers, manager, bodies, run, clock=clock, cancel=cancel) as created:
-        progress("", f"starting 2 services, each with a replica on all {len(nodes)} hosts")
+    with temporary.created(session, manager, bodies, run) as created:
+        session.progress("", f"starting 2 services, each with a replica on all {len(nodes)} hosts")
         services = Running(names, nodes)
-        _await_replicas(writers[manager].engine, created, services, manager, clock)
+        _await_replicas(session.hosts[manager].engine, created, services, manager, session.clock)
         yield services
 
 
@@ -144,36 +133,28 @@ def _await_replicas(engine: Engine, created: list[str], services: Running, host:
         raise
 
 
-def ask(
-    writers: Mapping[str, Writer],
-    containers: Mapping[str, str],
-    site: Site,
-    services: Running,
-    *,
-    cancel: Cancel,
-) -> dict[str, dict[str, Verdict]]:
-    """Test every path from every host: names from the host's container on the overlay, ports from the host
-    itself. ``containers``: our container on each host."""
-
-    nodes = services.nodes
+def ask(session: Session, site: Site, services: Running) -> dict[str, dict[str, Verdict]]:
+    """Test every path from every host: names from its anchor container, ports from the host itself."""
+    nodes, containers, cancel = services.nodes, stands(site.facts), session.cancel
+    writers = {name: session.hosts[name] for name in nodes.values()}
     times = min(2 * len(nodes), MOST)
 
     def check(own: str) -> dict[str, Verdict]:
         robin, virtual = services.names
         words = (str(len(nodes)), robin, "1", virtual, str(times))
         done = writers[own].do(
-            change_script(f"{EXEC} || :", containers[own], CLIENT, str(PORT), str(PATIENCE), *words)
+            change_script(f"{EXEC} || :", containers[own], CLIENT, str(PORT), str(TIMEOUT), *words)
         )
         near = {name: site.address(name, caller=own) for name in (own, *neighbours(tuple(writers), own))}
         ports = {name: (address, services.ports.get(name, 0)) for name, address in near.items()}
         mesh = {name: (address, services.mesh) for name, address in near.items()}
         return {
-            ROBIN: judge_round_robin(_parse_answers(done.stdout, robin), nodes),
-            VIRTUAL: judge_virtual_address(
+            ROBIN: matrix.judge_round_robin(_parse_answers(done.stdout, robin), nodes),
+            VIRTUAL: matrix.judge_virtual_address(
                 _parse_answers(done.stdout, virtual), nodes, least=min(len(nodes), times // 2)
             ),
-            HOST_PORT: judge_ports(_call_ports(writers[own], ports, cancel), nodes, own=True),
-            MESH_PORT: judge_ports(_call_ports(writers[own], mesh, cancel), nodes, own=False)
+            HOST_PORT: matrix.judge_ports(_call_ports(writers[own], ports, cancel), nodes, own=True),
+            MESH_PORT: matrix.judge_ports(_call_ports(writers[own], mesh, cancel), nodes, own=False)
             if services.mesh
             else Verdict(False, "there is no routing mesh"),
         }
@@ -205,7 +186,7 @@ def _call_ports(reader: Reader, places: Mapping[str, tuple[str, int]], cancel: C
             return ""
         try:
             with contextlib.closing(reader.stream(address, port)) as stream:
-                stream.settimeout(PATIENCE)
+                stream.settimeout(TIMEOUT)
                 return stream.recv(100).decode("ascii", "replace").strip()
         except NoWayToPorts:
             raise

@@ -40,8 +40,8 @@ class Proven:
     @property
     def verdicts(self) -> Iterator[Verdict]:
         yield from self.problems
-        for way in self.ways:
-            yield from way.checks.values()
+        for path in self.ways:
+            yield from path.checks.values()
 
     @property
     def green(self) -> bool:

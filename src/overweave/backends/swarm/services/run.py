@@ -3,21 +3,23 @@ them."""
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping
 from dataclasses import replace
 
 from overweave.backends.swarm import ingress
-from overweave.core.errors import Refused
+from overweave.core.errors import DeadlineExceeded, Refused, refuse
+from overweave.core.findings import refusals
+from overweave.core.waiting import wait_until
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof import place
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.session import Session
-from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.fleet import FleetFacts
 
-from . import causes, large
-from . import probe as services
-from .former_ingress import gather_without_former_ingress
+from . import causes, large, probe
+from .causes import Published
 from .matrix import MESH_PORT, NEEDS_IPVS, ServiceProof
-from .published import Published
 from .site import Site, site_of
 
 
@@ -29,7 +31,7 @@ def prove(session: Session) -> ServiceProof:
     container of Overweave on it.
     """
     place.refuse_one(session)
-    facts = gather_without_former_ingress(session)
+    facts = _gather_without_former_ingress(session)
     fleet = session.fleet
     started = session.clock.monotonic()
     site = site_of(facts)
@@ -37,9 +39,8 @@ def prove(session: Session) -> ServiceProof:
     if not nodes:
         why, fix = next(iter(site.closed.values()))
         raise Refused(why, hint=fix)
-    engines = {n: engine for n in nodes.values() if isinstance(engine := facts.hosts[n].engine, Engine)}
     containers = place.stands(facts)
-    networks = {n.id for engine in engines.values() if (n := engine.network(fleet.network.name)) is not None}
+    networks = {n.id for name in nodes.values() if (n := facts.hosts[name].network(fleet.network.name))}
     lacking = [name for name in nodes.values() if name not in containers]
     if lacking or len(networks) != 1:
         where = ", ".join(lacking or fleet.names)
@@ -52,26 +53,29 @@ def prove(session: Session) -> ServiceProof:
     return replace(proof, seconds=session.clock.monotonic() - started)
 
 
+def _gather_without_former_ingress(session: Session) -> FleetFacts:
+    """Raises `Refused` if engines keep a removed ingress network: their replicas would never run."""
+    latest: list[FleetFacts] = []
+
+    def followed() -> bool:
+        latest[:] = [gather_facts(session)]
+        return not ingress.left_over(latest[0])
+
+    with contextlib.suppress(DeadlineExceeded):
+        wait_until(followed, what="", seconds=ingress.SECONDS, clock=session.clock, interval=1)
+    refuse(refusals(ingress.left_over(latest[0])))
+    return latest[0]
+
+
 def _call(
     session: Session, site: Site, nodes: Mapping[str, str], network: str, *, mesh: bool
 ) -> ServiceProof:
-    fleet, containers = session.fleet, place.stands(site.facts)
-    hosts = tuple(nodes.values())
-    with services.running(
-        session.hosts,
-        site.manager,
-        nodes,
-        image=fleet.images.probe,
-        network_id=network,
-        clock=session.clock,
-        cancel=session.cancel,
-        progress=session.progress,
-        mesh=mesh,
-        besides=site.besides(hosts),
+    fleet, hosts = session.fleet, tuple(nodes.values())
+    with probe.running(
+        session, site.manager, nodes, network, mesh=mesh, besides=site.besides(hosts)
     ) as running:
         session.progress("", f"calling the services from {len(nodes)} hosts")
-        writers = {name: session.hosts[name] for name in hosts}
-        checks = services.ask(writers, containers, site, running, cancel=session.cancel)
+        checks = probe.ask(session, site, running)
         answers: dict[str, Verdict] = dict.fromkeys(hosts, large.AFTER_SMALL)
         if all(its[MESH_PORT].ok for its in checks.values()):
             answers = large.fetch_all(session, site, hosts, large.Page(running.large), times=2)
@@ -87,8 +91,8 @@ def _call(
         return _explained(session, site, running, proof) if proof.red else proof
 
 
-def _explained(session: Session, site: Site, running: services.Running, proof: ServiceProof) -> ServiceProof:
+def _explained(session: Session, site: Site, running: probe.Running, proof: ServiceProof) -> ServiceProof:
     mesh = [Published(port) for port in (running.mesh, running.large) if port]
-    ports = {host: [Published(port, services.PORT), *mesh] for host, port in running.ports.items()}
+    ports = {host: [Published(port, probe.PORT), *mesh] for host, port in running.ports.items()}
     without = causes.without_ipvs(session) if any(kind in NEEDS_IPVS for _, kind in proof.red) else ()
     return replace(proof, without_ipvs=without, dropped=causes.firewalls(session, site, ports, without))

@@ -32,8 +32,7 @@ class Site:
 
     def besides(self, hosts: Collection[str]) -> list[str]:
         """The ids of all other nodes, also of those outside the fleet."""
-        known = self.facts.swarm.nodes if self.facts.swarm else {}
-        return [node for node in known if self.nodes.get(node) not in hosts]
+        return [node for node in self.facts.nodes if self.nodes.get(node) not in hosts]
 
 
 def site_of(facts: FleetFacts) -> Site:

@@ -7,10 +7,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from overweave.core.model import PROBE_LABEL
-from overweave.core.parallel import Cancel, each
-from overweave.core.protocols import Clock, Engine, Json, Writer
+from overweave.core.parallel import each
+from overweave.core.protocols import Clock, Engine, Json
 from overweave.core.waiting import wait_until
 from overweave.overlay.proof.probes import LIFETIME
+from overweave.overlay.session import Session
 from overweave.remote.facts.parsing import text
 
 RUNNING_SECONDS = 60.0
@@ -45,34 +46,32 @@ def body(
 
 @contextlib.contextmanager
 def created(
-    writers: Mapping[str, Writer],
-    manager: str,
-    bodies: Iterable[Mapping[str, Json]],
-    run: str,
-    *,
-    clock: Clock,
-    cancel: Cancel,
+    session: Session, manager: str, bodies: Iterable[Mapping[str, Json]], run: str
 ) -> Iterator[list[str]]:
     """The ids of new services, which last as long as the block. First removes what a killed run has left.
 
     Raises `EngineError` if the manager refuses.
     """
-    engine = writers[manager].engine
+    engine = session.hosts[manager].engine
     for service in engine.services():
         if PROBE_LABEL in ((service.get("Spec") or {}).get("Labels") or {}):
             engine.remove_service(text(service.get("ID")))
     ids: list[str] = []
     # Removed in every case, also after Ctrl-C.
     try:
-        for its in bodies:
-            ids.append(engine.create_service(its))
+        for spec in bodies:
+            ids.append(engine.create_service(spec))
         yield ids
     finally:
-        with cancel.lifted():
+        with session.cancel.lifted():
             for id_ in ids:
                 engine.remove_service(id_)
             # The nodes stop their replicas one by one. Until then a teardown can't remove the image.
-            each(writers, lambda name: _await_end(writers[name].engine, run, clock), cancel=cancel)
+            each(
+                session.hosts,
+                lambda name: _await_end(session.hosts[name].engine, run, session.clock),
+                cancel=session.cancel,
+            )
 
 
 def _await_end(engine: Engine, run: str, clock: Clock) -> None:

@@ -10,7 +10,7 @@ from tests.contract.fakes import FakeClock, FakeEngine
 from overweave.backends.swarm.services import probe as services
 from overweave.backends.swarm.services.matrix import judge_ports
 from overweave.core.errors import DeadlineExceeded, EngineError
-from overweave.core.model import PROBE_LABEL
+from overweave.core.model import PROBE_LABEL, Fleet
 from overweave.core.parallel import Cancel
 
 
@@ -22,16 +22,14 @@ def engine():
 
 
 def running(engine):
-    return services.running(
-        {"a": SimpleNamespace(engine=engine)},
-        "a",
-        {engine.node: "a"},
-        image="busybox",
-        network_id="abc",
+    session = SimpleNamespace(
+        hosts={"a": SimpleNamespace(engine=engine)},
+        fleet=Fleet(()),
         clock=FakeClock(),
         cancel=Cancel(),
         progress=lambda host, what: None,
     )
+    return services.running(session, "a", {engine.node: "a"}, "abc", mesh=True, besides=())
 
 
 def test_they_are_told_with_their_ports_and_removed(engine):

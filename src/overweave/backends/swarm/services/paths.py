@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from overweave.overlay.knock_verdicts import NotChecked, judge_name, judge_probes, worst
-from overweave.overlay.knocks import Request, Response, Responses, Spot
+from overweave.overlay.knocks import Request, Response, Responses, Spot, Target
 from overweave.overlay.proof.matrix import Verdict, neighbours
 from overweave.overlay.service_tasks import Placed
 from overweave.remote.facts.swarm.services import Port, Task
@@ -19,21 +19,21 @@ from .site import Site
 
 
 @dataclass(frozen=True)
-class Door:
-    """A target to probe. ``only`` is the one task behind it. ``every``: a balancer must reach all tasks."""
+class Destination:
+    """``only`` is the one task that must answer. ``every``: a balancer must reach all tasks."""
 
     label: str
-    to: tuple[str, int]
+    target: Target
     only: str = ""
     every: bool = False
 
 
 @dataclass(frozen=True)
 class Attempt:
-    """From a spot, send SYN probes to ``doors``, or resolve ``name`` to the ``expected`` addresses."""
+    """From a spot, send SYN probes to ``destinations``, or resolve ``name`` to the ``expected`` addresses."""
 
     spot: Spot
-    doors: tuple[Door, ...] = ()
+    destinations: tuple[Destination, ...] = ()
     name: str = ""
     expected: tuple[str, ...] = ()
 
@@ -54,7 +54,7 @@ def plan(placed: Placed, site: Site, clients: Clients) -> list[Planned]:
     new = dict.fromkeys(hosts, "the service joined this network meanwhile: run it again")
     networks = sorted(filter(service.on, service.networks), key=service.name_on)
     return [
-        *(way for id_ in networks for way in _on_network(placed, id_, clients.get(id_, new))),
+        *(path for id_ in networks for path in _on_network(placed, id_, clients.get(id_, new))),
         *(
             Planned(
                 MESH_PORT if port.mesh else HOST_PORT,
@@ -73,19 +73,23 @@ def port_label(port: Port) -> str:
 def _on_network(placed: Placed, id_: str, clients: Mapping[str, Spot | str]) -> Iterator[Planned]:
     service = placed.service
 
-    def way(kind: str, *doors: Door, name: str = "", expected: tuple[str, ...] = ()) -> Planned:
+    def path(
+        kind: str, *destinations: Destination, name: str = "", expected: tuple[str, ...] = ()
+    ) -> Planned:
         attempts = {
-            host: Attempt(spot, doors, name, expected) if isinstance(spot, Spot) else spot
+            host: Attempt(spot, destinations, name, expected) if isinstance(spot, Spot) else spot
             for host, spot in clients.items()
         }
         return Planned(kind, service.networks[id_], attempts)
 
     tasks, virtual = service.on(id_), service.virtual.get(id_)
-    yield way(NAME, name=service.name_on(id_), expected=(virtual,) if virtual else tuple(tasks))
-    yield way(TASKS_NAME, name=f"tasks.{service.name_on(id_)}", expected=tuple(tasks))
-    yield way(EACH_TASK, *(Door(placed.label(task), (at, placed.port), task) for at, task in tasks.items()))
+    yield path(NAME, name=service.name_on(id_), expected=(virtual,) if virtual else tuple(tasks))
+    yield path(TASKS_NAME, name=f"tasks.{service.name_on(id_)}", expected=tuple(tasks))
+    yield path(
+        EACH_TASK, *(Destination(placed.label(task), (at, placed.port), task) for at, task in tasks.items())
+    )
     if virtual:
-        yield way(VIRTUAL, Door(virtual, (virtual, placed.port), every=True))
+        yield path(VIRTUAL, Destination(virtual, (virtual, placed.port), every=True))
 
 
 def _at_port(placed: Placed, site: Site, port: Port, host: str) -> Attempt | str:
@@ -95,17 +99,17 @@ def _at_port(placed: Placed, site: Site, port: Port, host: str) -> Attempt | str
     if host not in nodes:
         return "; ".join(site.closed[host])
     if port.mesh:
-        doors = [
-            Door(at, (nodes[at], port.published), every=at == next_of(tuple(nodes), host))
+        destinations = [
+            Destination(at, (nodes[at], port.published), every=at == next_of(tuple(nodes), host))
             for at in (host, *neighbours(tuple(nodes), host))
         ]
     else:
-        doors = [
-            Door(f"{at}:{its.published}", (nodes[at], its.published), task.name)
+        destinations = [
+            Destination(f"{at}:{its.published}", (nodes[at], its.published), task.name)
             for task in placed.service.running
             if (at := site.nodes.get(task.node, "")) and (its := published_by(task, port))
         ]
-    return Attempt(Spot(host), tuple(doors)) if doors else "none of these hosts publishes it"
+    return Attempt(Spot(host), tuple(destinations)) if destinations else "none of these hosts publishes it"
 
 
 def published_by(task: Task, port: Port) -> Port | None:
@@ -114,26 +118,26 @@ def published_by(task: Task, port: Port) -> Port | None:
     return next((its for its in same if port.published in (0, its.published)), None)
 
 
-def wanted(ways: Sequence[Planned], times: int) -> dict[Spot, Request]:
+def wanted(paths: Sequence[Planned], times: int) -> dict[Spot, Request]:
     """``times``: how many SYN probes go to a balancer that must reach all tasks."""
     by_spot: dict[Spot, list[Attempt]] = {}
-    for attempt in (its for way in ways for its in way.attempts.values() if isinstance(its, Attempt)):
+    for attempt in (its for path in paths for its in path.attempts.values() if isinstance(its, Attempt)):
         by_spot.setdefault(attempt.spot, []).append(attempt)
     return {
         spot: Request(
             tuple(its.name for its in attempts if its.name),
-            {door.to: times if door.every else 1 for its in attempts for door in its.doors},
+            {to.target: times if to.every else 1 for its in attempts for to in its.destinations},
         )
         for spot, attempts in by_spot.items()
     }
 
 
-def judge(way: Planned, placed: Placed, done: Responses) -> Way:
-    listens = way.kind in (HOST_PORT, MESH_PORT) or bool(placed.listening)
+def judge(path: Planned, placed: Placed, done: Responses) -> Way:
+    listens = path.kind in (HOST_PORT, MESH_PORT) or bool(placed.listening)
 
-    def at(door: Door, response: Response) -> Verdict:
-        probes = response.probes[door.to]
-        return judge_probes(probes, placed, done.watched, only=door.only, every=door.every, listens=listens)
+    def at(to: Destination, response: Response) -> Verdict:
+        probes = response.probes[to.target]
+        return judge_probes(probes, placed, done.watched, only=to.only, every=to.every, listens=listens)
 
     def verdict(attempt: Attempt | str) -> Verdict:
         if isinstance(attempt, str):
@@ -143,24 +147,24 @@ def judge(way: Planned, placed: Placed, done: Responses) -> Way:
             return NotChecked(detail=response.problem)
         if attempt.name:
             return judge_name(response.names.get(attempt.name, ()), attempt.expected)
-        return worst({door.label: at(door, response) for door in attempt.doors})
+        return worst({to.label: at(to, response) for to in attempt.destinations})
 
     # Some engines rewrite a host's calls to itself, which says nothing about real clients.
     arrived = {
         host: [
             k
-            for door in its.doors
-            for k in done.by_spot[its.spot].probes[door.to]
-            if k.task and k.answer and k.source != door.to[0]
+            for to in its.destinations
+            for k in done.by_spot[its.spot].probes[to.target]
+            if k.task and k.answer and k.source != to.target[0]
         ]
-        for host, its in way.attempts.items()
+        for host, its in path.attempts.items()
         if isinstance(its, Attempt)
     }
     kept = [probe.seen_as == probe.source for probes in arrived.values() for probe in probes]
     return Way(
-        way.kind,
-        way.at,
-        {host: verdict(attempt) for host, attempt in way.attempts.items()},
+        path.kind,
+        path.at,
+        {host: verdict(attempt) for host, attempt in path.attempts.items()},
         {host: tuple(sorted({k.seen_as for k in probes})) for host, probes in arrived.items() if probes},
         all(kept) if kept else None,
     )
