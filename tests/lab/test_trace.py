@@ -72,7 +72,7 @@ def test_a_healthy_way_between_two_hosts_and_the_packet_at_each_hop(shop):
     svg = shop.folder / "way.svg"
     found = traced(shop, "web", "host2:db", "--capture", "--svg", str(svg), status=0)
     assert shop.state() == before
-    assert found["verdict"] == "the packet arrives, both ways"
+    assert found["verdict"] == "the packet arrives in both directions"
     assert (found["network"], found["driver"], found["broken"]) == ("overweave", "overlay", None)
     there, back = found["there"], found["back"]
     assert is_like(hops(there), THERE), hops(there)
@@ -106,7 +106,7 @@ def test_a_healthy_way_between_two_hosts_and_the_packet_at_each_hop(shop):
     picture = shop.fab("trace", "web", "db").ok().out
     assert max(map(len, picture.partition("\nback ")[0].splitlines())) == 80
     assert "│ ✓ FDB entry 02:42:" in picture
-    assert picture.endswith("verdict  the packet arrives, both ways\n")
+    assert picture.endswith("verdict  the packet arrives in both directions\n")
     assert shop.fab("trace", "web", "db", "--svg", "-").ok().out.startswith("<svg ")
     nowhere = shop.fab("trace", "web", "db", "--svg", "/nowhere/way.svg")
     assert (nowhere.status, nowhere.err) == (
@@ -167,7 +167,7 @@ def test_each_fault_is_at_its_hop_and_its_remedy_mends_it(shop):
     seen = f"there is no entry for {address}: host1 does not know its MAC"
     found = broken("host1", gone, ("host1", "neighbour row"), seen)
     assert found["arrives"]
-    assert found["verdict"] == "the packet arrives, and something on its way is not as it should be"
+    assert found["verdict"] == "the packet arrives, but a hop on its path is misconfigured"
     mended(found)
     shop.do("host1", f"{gone}; {sandbox} ip neigh flush dev eth0")
     assert traced(shop, "web", "db", status=0)["notes"] == [
@@ -202,7 +202,7 @@ def test_each_fault_is_at_its_hop_and_its_remedy_mends_it(shop):
     blind = traced(shop, "web", "db", status=1)
     assert blind["broken"] is None
     assert blind["verdict"] == (
-        "the packet does not arrive, and all that could be read looks right; --capture shows where it is lost"
+        "the packet does not arrive, and no hop shows a fault; --capture shows where it is lost"
     )
     seen = "the request was seen at eth0 (host2) but did not arrive here"
     found = broken("host2", "true", ("host2", "vxlan"), seen, "--capture")
@@ -226,7 +226,7 @@ def test_each_fault_is_at_its_hop_and_its_remedy_mends_it(shop):
     ran = shop.fab("runbook.cannot-talk", "web", "db", "--yes")
     assert ran.status == 0, ran
     first, last = (part.partition("\n")[0] for part in ran.out.split("\nverdict  ")[1:])
-    assert (first == last, last) == (False, "the packet arrives, both ways")
+    assert (first == last, last) == (False, "the packet arrives in both directions")
 
 
 @on_both

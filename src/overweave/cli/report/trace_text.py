@@ -121,20 +121,20 @@ def verdict(result: Trace) -> str:
         listens = f", and a program listens at {result.port.port}" if result.port else ""
         several = len(result.alias.projects) if result.alias else 0
         astray = "; but the name leads into more than one project" if several > 1 else ""
-        return f"the packet arrives, both ways{listens}{astray}"
+        return f"the packet arrives in both directions{listens}{astray}"
     if result.arrives and result.broken is None:
         if result.port and not result.port.ok:
             return port_verdict(result.port)
         return "the packet arrives, but the client's DNS does not know the name: run `fab doctor`"
     if result.broken is not None and result.arrives:
-        return "the packet arrives, and something on its way is not as it should be"
+        return "the packet arrives, but a hop on its path is misconfigured"
     dead = [way for way in result.ways if way.echo and not way.echo.answered]
     if result.calls is not None and all(way.arrives for way in result.ways):
         if not is_red(result.calls.verdict):
             return "not every task was checked: the hosts of all tasks must be given, and have Python"
         if result.broken is None:
             return (
-                "calls fail although pings pass: look for a rule that drops TCP in the sandboxes on the way"
+                "calls fail although pings pass: look for a rule that drops TCP in the sandboxes on the path"
             )
         outcome = "calls to the service fail"
     elif not dead:
@@ -146,9 +146,9 @@ def verdict(result: Trace) -> str:
     if result.cause is not None:
         return f"{outcome}: the cause is on {result.cause.where}"
     if result.broken is not None:
-        return f"{outcome}: it breaks at the hop that is marked"
+        return f"{outcome}: it breaks at the marked hop"
     more = "" if result.captured else "; --capture shows where it is lost"
-    return f"{outcome}, and all that could be read looks right{more}"
+    return f"{outcome}, and no hop shows a fault{more}"
 
 
 def calls_words(calls: Calls) -> str:
@@ -171,10 +171,10 @@ def echo_words(echo: Echo | None) -> str:
     trip = f", {echo.small.milliseconds:.2f} ms" if echo.small.milliseconds is not None else ""
     small = f"{echo.small.answered} of {echo.small.sent} answered{trip}"
     if echo.whole:
-        return f"ok, {small}; {echo.size} bytes uncut: ok"
+        return f"ok, {small}; {echo.size} bytes with DF: ok"
     why = [f"could not be sent ({echo.full.errno})"] if echo.full.errno else []
     refused = "".join(f"; {line}" for line in (*why, *echo.refusals))
-    return f"{small}; {echo.size} bytes uncut: LOST{refused}"
+    return f"{small}; {echo.size} bytes with DF: LOST{refused}"
 
 
 def seen_words(hop: Hop) -> str:

@@ -69,7 +69,7 @@ def test_a_healthy_way_as_people_read_it():
         "         → eth0 → web ",
     ]
     assert lines[at + 3].startswith("ping     web on host1 -> db on host2: ok, 3 of 3 answered, 0.10 ms; ")
-    assert lines[-1] == "verdict  the packet arrives, both ways"
+    assert lines[-1] == "verdict  the packet arrives in both directions"
     assert max(map(len, lines)) == 80
 
 
@@ -84,14 +84,14 @@ def test_the_broken_hop_is_marked_with_its_remedy_whole():
         "fix      `nsenter --net=/var/run/docker/netns/1-df8f31cc76 bridge fdb replace "
         f"{mac(2)} dev vxlan0 dst 10.0.0.2 self permanent` on host1\n"
     ) in text
-    assert text.endswith("verdict  the packet does not arrive: it breaks at the hop that is marked\n")
+    assert text.endswith("verdict  the packet does not arrive: it breaks at the marked hop\n")
 
 
 def test_what_is_broken_on_the_way_back_alone_is_marked_there():
     text = printed(traced(OK, DEAD, second=side(2, overlay=rows(2, neighbours=()))), width=10_000)
     assert "vxlan0 → ✗ mac missing → vtep 10.0.0.1 (host1)" in " ".join(text.split())
     assert "broken   host2, overlay 2-df8f31cc76: neighbour entry 10.211.0.1\n" in text
-    assert text.endswith("db on host2 does not reach web on host1: it breaks at the hop that is marked\n")
+    assert text.endswith("db on host2 does not reach web on host1: it breaks at the marked hop\n")
 
 
 def test_a_terminal_that_knows_ascii_alone_gets_ascii():
@@ -114,25 +114,24 @@ def test_the_picture_fits_and_is_never_wider_than_80(width):
 @pytest.mark.parametrize(
     ("trace", "said"),
     [
-        (traced(), "the packet arrives, both ways"),
+        (traced(), "the packet arrives in both directions"),
         (
             traced(DEAD, DEAD),
-            "the packet does not arrive, and all that could be read looks right; --capture shows where it "
-            "is lost",
+            "the packet does not arrive, and no hop shows a fault; --capture shows where it is lost",
         ),
         (
             traced(SMALL, OK),
-            "small packets arrive and large ones are lost, and all that could be read looks right; --capture "
+            "small packets arrive and large ones are lost, and no hop shows a fault; --capture "
             "shows where it is lost",
         ),
         (
             traced(DEAD, OK),
-            "web on host1 does not reach db on host2, and all that could be read looks right; --capture "
+            "web on host1 does not reach db on host2, and no hop shows a fault; --capture "
             "shows where it is lost",
         ),
         (
             traced(first=side(1, overlay=WRONG)),
-            "the packet arrives, and something on its way is not as it should be",
+            "the packet arrives, but a hop on its path is misconfigured",
         ),
     ],
 )
@@ -159,9 +158,9 @@ def test_the_verdict_in_a_sentence(trace, said):
                 1450,
                 ("10.0.0.9 says: the packet is too large",),
             ),
-            "3 of 3 answered, 0.20 ms; 1450 bytes uncut: LOST; could not be sent (EMSGSIZE); 10.0.0.9 says",
+            "3 of 3 answered, 0.20 ms; 1450 bytes with DF: LOST; could not be sent (EMSGSIZE); 10.0.0.9 says",
         ),
-        (Echo(Count(3, 3), Count(1, 1), 1450), "ok, 3 of 3 answered; 1450 bytes uncut: ok"),
+        (Echo(Count(3, 3), Count(1, 1), 1450), "ok, 3 of 3 answered; 1450 bytes with DF: ok"),
     ],
 )
 def test_the_real_packets_in_words(echo, said):
