@@ -47,3 +47,12 @@ def test_it_is_deployed_with_room_for_the_larger_header_and_is_healthy(swarm):
     swarms.remove_ingress(swarm)
     swarm.do("host1", warning["fix"].split("`")[-2])
     assert "nothing found" in swarm.fab("doctor").ok().out
+
+
+def test_published_ports_that_only_the_engine_answers_are_not_red(swarm):
+    swarm.deploy().ok()
+    port = "published=8081,target=80,mode=host"
+    swarm.do("host1", f"docker service create -q --name web -p {port} {swarm.image} httpd -f -p 80")
+    ran = swarm.fab("prove-services", "--service", "web", "--allow-unchecked", "--json", "-").ok()
+    assert (json.loads(ran.out)["red"], json.loads(ran.out)["not_checked"]) == (0, 3)
+    assert "over IPv6 the engine answers in the task's place" in ran.out

@@ -60,7 +60,7 @@ def fetch_all(
         for _ in range(times):
             verdict = _fetch(session, host, site.address(at, caller=host), page)
             if not verdict.ok:
-                return worst({at: verdict})
+                return worst({at: site.through_mesh(verdict)})
         return Verdict(True, f"{verdict.detail} through {at}, {times} times")
 
     return each(hosts, fetch, cancel=session.cancel).all()

@@ -154,7 +154,9 @@ def ask(session: Session, site: Site, services: Running) -> dict[str, dict[str, 
                 _parse_answers(done.stdout, virtual), nodes, least=min(len(nodes), times // 2)
             ),
             HOST_PORT: matrix.judge_ports(_call_ports(writers[own], ports, cancel), nodes, own=True),
-            MESH_PORT: matrix.judge_ports(_call_ports(writers[own], mesh, cancel), nodes, own=False)
+            MESH_PORT: site.through_mesh(
+                matrix.judge_ports(_call_ports(writers[own], mesh, cancel), nodes, own=False)
+            )
             if services.mesh
             else Verdict(False, "there is no routing mesh"),
         }

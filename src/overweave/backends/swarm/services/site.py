@@ -9,7 +9,10 @@ from overweave.backends.swarm.endpoints import routers
 from overweave.backends.swarm.managers import manager_of
 from overweave.backends.swarm.preflight import swarm_nodes
 from overweave.core.errors import Refused, refuse
+from overweave.core.ip import is_ipv6
 from overweave.overlay.addresses import addresses
+from overweave.overlay.knock_verdicts import NotChecked, is_red
+from overweave.overlay.proof.matrix import Verdict
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import ACTIVE, READY
 
@@ -29,6 +32,12 @@ class Site:
     def address(self, host: str, *, caller: str) -> str:
         """Where a host's ports are called. Many routers don't lead a host back to itself."""
         return self.routers[host] if host in self.routers and host != caller else self.addresses[host]
+
+    def through_mesh(self, verdict: Verdict) -> Verdict:
+        """The verdict of a call through the routing mesh. Over IPv6 a failure proves nothing."""
+        if is_red(verdict) and any(map(is_ipv6, self.addresses.values())):
+            return NotChecked(detail="the nodes have IPv6 addresses, and the routing mesh forwards only IPv4")
+        return verdict
 
     def besides(self, hosts: Collection[str]) -> list[str]:
         """The ids of all other nodes, also of those outside the fleet."""

@@ -8,8 +8,11 @@ from tests.unit.overlay.doctor.swarmed import SwarmOverlay
 
 from overweave.backends.swarm.managers import manager_of
 from overweave.backends.swarm.services import run as services_run
+from overweave.backends.swarm.services.site import Site
 from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Fleet
+from overweave.overlay.knock_verdicts import is_red
+from overweave.overlay.proof.matrix import Verdict
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 
@@ -31,3 +34,11 @@ def test_a_manager_that_the_others_reach_is():
 def test_one_host_has_nobody_to_be_reached_from():
     with pytest.raises(UsageError, match="a proof needs two hosts, and host1 is the only one here"):
         services_run.prove(sessions.Fleet(2, backend="swarm", store={}).begin().session("host1"))
+
+
+@pytest.mark.parametrize(("address", "red"), [("10.0.0.1", True), ("fd00::1", False)])
+def test_a_silent_routing_mesh_is_red_only_over_ipv4(address, red):
+    site = Site(FleetFacts(Fleet(()), {}), "a", {"a": address}, {}, {}, {})
+    verdict = site.through_mesh(Verdict(False, "no answer"))
+    assert (verdict.ok, is_red(verdict)) == (False, red)
+    assert site.through_mesh(Verdict(True, "")).ok
