@@ -11,7 +11,7 @@ from overweave.core.errors import GossipError
 from overweave.core.model import Fleet
 from overweave.core.parallel import each
 from overweave.overlay.session import connect
-from overweave.remote.apply.gossip import view
+from overweave.remote.gossip.exchange import view
 
 READINGS = 5
 

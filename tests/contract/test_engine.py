@@ -15,7 +15,7 @@ from overweave.core.model import PROBE_LABEL, Archive
 from overweave.lab.waiting import wait_for
 from overweave.remote.facts.swarm.nodes import Member, gather_nodes, parse_member
 from overweave.remote.steps.containers import NO_PROGRAM
-from overweave.remote.steps.networks import NOT_CONNECTED
+from overweave.remote.steps.endpoints import NOT_CONNECTED
 
 IDLE = ["sh", "-c", "exec sleep 600"]
 

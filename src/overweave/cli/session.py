@@ -62,7 +62,7 @@ def open_session(
     don't answer, and ends with `NOT_ASKED`. ``among`` replaces the fleet of the command line.
     """
     from overweave.overlay.session import connect
-    from overweave.remote.apply.ran import named_at_the_end
+    from overweave.remote.apply.containers import named_at_the_end
 
     # Runbooks for earlier versions have other names for these two.
     read_only = changes.pop("only_looks", read_only)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from .waiting import wait_for
@@ -38,7 +39,6 @@ def lab_folders(lab: str) -> tuple[str, ...]:
         _, mounted, kind, options, *_ = line.split()
         if not mounted.startswith(str(ROOT)) or kind not in ("cgroup", "cgroup2"):
             continue
-        path = "/"
         if kind == "cgroup":
             path = next((own[c] for c in own if c and set(c.split(",")) <= set(options.split(","))), "/")
         else:
@@ -64,23 +64,23 @@ def make_group(folder: Path) -> None:
 def thaw(folders: Iterable[Path]) -> None:
     """Let paused containers go on: in version 1 a frozen process does not die when it is killed."""
     for folder in folders:
-        for path, _, files in os.walk(folder):
-            if "freezer.state" in files:
-                # The group may go away with its last process.
-                with suppress(OSError):
-                    Path(path, "freezer.state").write_text("THAWED")
+        for file in _files(folder, "freezer.state"):
+            with suppress(OSError):
+                file.write_text("THAWED")
+
+
+def _files(folder: Path, name: str) -> list[Path]:
+    """Each may be gone when it is opened: a group can go away with its last process."""
+    return [Path(path, name) for path, _, files in os.walk(folder) if name in files]
 
 
 def processes(folders: Iterable[Path]) -> set[int]:
     """Ids of all visible processes in these control groups and the groups below them."""
     ids: set[int] = set()
     for folder in folders:
-        for path, _, files in os.walk(folder):
-            if "cgroup.procs" in files:
-                try:
-                    ids.update(int(word) for word in Path(path, "cgroup.procs").read_text().split())
-                except OSError:
-                    continue  # the group went away with its last process
+        for file in _files(folder, "cgroup.procs"):
+            with suppress(OSError):
+                ids.update(map(int, file.read_text().split()))
     # 0 stands for all processes in pid namespaces that are hidden from this one.
     return ids - {0}
 
@@ -88,7 +88,7 @@ def processes(folders: Iterable[Path]) -> set[int]:
 def remove_groups(folders: Iterable[Path]) -> None:
     """Remove control groups and the groups below them. Waits for processes that are just ending."""
     for folder in folders:
-        wait_for(lambda top=folder: _removed(top), 30, f"control group {folder} is free")  # type: ignore[misc]
+        wait_for(partial(_removed, folder), 30, f"control group {folder} is free")
 
 
 def _removed(top: Path) -> bool:

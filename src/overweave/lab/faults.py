@@ -73,14 +73,14 @@ def undrop(host: LabHost, protocol: str, port: int, peer: str | None = None) -> 
 
 def cut(host: LabHost, *peers: str) -> None:
     """Drop all packets between the host and the addresses ``peers``, until `clear`."""
-    _add(host, [(way, peer, "-j", "DROP") for peer in peers for way in ("-s", "-d")])
+    _add(host, [(side, peer, "-j", "DROP") for peer in peers for side in ("-s", "-d")])
 
 
 def netem(host: LabHost, *, loss_percent: float = 0, delay_ms: float = 0) -> None:
     """Lose or delay packets that leave the host. Replaces an earlier `netem`.
 
     ``loss_percent`` is the share of lost packets, ``delay_ms`` the delay in milliseconds. If the kernel has
-    no netem, a program carries the packets instead.
+    no netem, a program forwards the packets instead.
     """
     if not 0 <= loss_percent <= 100 or delay_ms < 0:
         raise UsageError(
@@ -89,11 +89,12 @@ def netem(host: LabHost, *, loss_percent: float = 0, delay_ms: float = 0) -> Non
         )
     undo_netem(host)
     effect = ("netem", "loss", f"{loss_percent:g}%", "delay", f"{delay_ms:g}ms")
-    result = host.run(("tc", "qdisc", "replace", "dev", "eth0", "root", *effect))
-    if "qdisc kind is unknown" in result.output:
+    try:
+        _inside(host, "tc", "qdisc", "replace", "dev", "eth0", "root", *effect)
+    except CommandFailed as e:
+        if "qdisc kind is unknown" not in e.output:
+            raise
         _slow_down(host, loss_percent, delay_ms)
-    elif not result.ok:
-        raise CommandFailed(result.command.shell(), result.status, result.output, host=host.name)
 
 
 def undo_netem(host: LabHost) -> None:
@@ -101,13 +102,18 @@ def undo_netem(host: LabHost) -> None:
     qdiscs = json.loads(_inside(host, "tc", "-json", "qdisc", "show", "dev", "eth0"))
     if any(qdisc["kind"] == "netem" for qdisc in qdiscs):
         _inside(host, "tc", "qdisc", "delete", "dev", "eth0", "root")
-    if carrier := process.living(_carrier(host)):
-        process.kill(carrier)
-        wait_for(lambda: not process.living(_carrier(host)), 10, "the end of the slow cable", host=host.name)
+    if pid := process.living(_slowlink_record(host)):
+        process.kill(pid)
+        wait_for(
+            lambda: not process.living(_slowlink_record(host)),
+            10,
+            "the end of the slow cable",
+            host=host.name,
+        )
         must("ip", "link", "set", host.spec.veth(host.number), "arp", "on")
         network.attach(host.spec, host.spec.veth(host.number))
         _inside(host, "ethtool", "-K", "eth0", *(word for name in _OFFLOADS for word in (name, "on")))
-    _carrier(host).unlink(missing_ok=True)
+    _slowlink_record(host).unlink(missing_ok=True)
 
 
 def mtu(host: LabHost, size: int) -> None:
@@ -158,19 +164,18 @@ def _undrop_all(host: LabHost) -> None:
     host.run(("iptables", "-w", "-X", CHAIN))
 
 
-def _carrier(host: LabHost) -> Path:
+def _slowlink_record(host: LabHost) -> Path:
     return host.folder / "slowlink"
 
 
 def _slow_down(host: LabHost, loss_percent: float, delay_ms: float) -> None:
     spec, veth = host.spec, host.spec.veth(host.number)
     plug = spec.plug(host.number)
-    # The program can carry only frames that fit on the wire, so no segmentation may be left to a network
-    # card.
+    # The program can forward only frames that fit on the wire, so no segmentation may be left to a NIC.
     _inside(host, "ethtool", "-K", "eth0", *(word for name in _OFFLOADS for word in (name, "off")))
     with locked(spec.lock, keep=True) as lock:
         program = (sys.executable, slowlink.__file__, veth, plug, str(loss_percent), str(delay_ms))
-        process.start(_carrier(host), program, log=host.console, lock=lock)
+        process.start(_slowlink_record(host), program, log=host.console, lock=lock)
     wait_for(lambda: Path("/sys/class/net", plug).exists(), 10, "a slow cable", host=host.name)
     # Off the bridge, this machine would answer ARP on the cable itself and bypass the program.
     must("ip", "link", "set", veth, "nomaster", "arp", "off")

@@ -6,6 +6,7 @@ import os
 import shutil
 import signal
 import uuid
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -62,12 +63,12 @@ class LabHost:
 
     @property
     def behind_nat(self) -> bool:
-        """Whether it stands behind a router of its own, which lets only ssh in."""
+        """Whether it is behind a router of its own, which lets only ssh in."""
         return self.number in self.spec.behind_nat
 
     @property
     def engine(self) -> str:
-        """Its engine, by the name of the recipe."""
+        """The name of its recipe."""
         return self.spec.engine(self.number)
 
     @property
@@ -98,11 +99,8 @@ class LabHost:
 
     def log(self, lines: int = 15) -> str:
         """The end of the host's journal, or of its console if the journal can't be read."""
-        try:
+        with suppress(OverweaveError):
             journal = self.run(("journalctl", "--no-pager", "--output=short-monotonic", f"--lines={lines}"))
-        except OverweaveError:
-            pass
-        else:
             if journal.ok and journal.stdout:
                 return journal.stdout
         try:
@@ -231,12 +229,10 @@ class LabHost:
         supervisor = process.living(self._record)
         if not supervisor:
             return 0
-        try:
+        with suppress(FileNotFoundError, ProcessLookupError):
             for child in Path(f"/proc/{supervisor}/task/{supervisor}/children").read_text().split():
                 status = Path("/proc", child, "status").read_text().splitlines()
                 ids = next(line for line in status if line.startswith("NSpid:")).split()[1:]
                 if len(ids) > 1 and ids[-1] == "1":
                     return int(child)
-        except (FileNotFoundError, ProcessLookupError):
-            return 0
         return 0

@@ -184,13 +184,13 @@ class Lab:
         if off:
             packages.ensure(progress)
         _each(off, lambda host: host.prepare(public))
-        self._tell_names()
+        self._write_names()
         if off:
             progress(f"starting {len(off)} of {self.spec.count} hosts in {self.spec.subnet}")
         _each(off, lambda host: _power_cycle(host, lock))
         wait_until_up(self.hosts, progress if off else _silent)
 
-    def _tell_names(self) -> None:
+    def _write_names(self) -> None:
         addresses = {host.name: host.address for host in self.hosts}
         for host in self.hosts:
             own = {host.name: str(self.spec.own_address(host.number))}
@@ -211,7 +211,7 @@ class Lab:
                 rest.spec.save()
                 # Hosts that were never created have no file to write to.
                 with suppress(OSError):
-                    rest._tell_names()
+                    rest._write_names()
             raise
 
     def _remove(self) -> None:

@@ -84,15 +84,15 @@ def plug_in(spec: Spec, number: int) -> None:
     unplug(spec, number)
     namespace, veth = spec.namespace(number), spec.veth(number)
     must("ip", "netns", "add", namespace)
-    outer, card = (spec.router(number), "wan") if number in spec.behind_nat else (namespace, "eth0")
+    outer, interface = (spec.router(number), "wan") if number in spec.behind_nat else (namespace, "eth0")
     if outer != namespace:
         must("ip", "netns", "add", outer)
     must(
         *("ip", "link", "add", veth, "mtu", str(MTU), "type", "veth"),
-        # Like a real card, it keeps its address over a power cycle: neighbours remember it for half a minute.
-        *("peer", "name", card, "address", _mac(spec.address(number)), "mtu", str(MTU), "netns", outer),
+        # Like a real NIC, it keeps its address over a power cycle: neighbours remember it for half a minute.
+        *("peer", "name", interface, "address", _mac(spec.address(number)), "mtu", str(MTU), "netns", outer),
     )
-    _configure(outer, card, f"{spec.address(number)}/{spec.network.prefixlen}")
+    _configure(outer, interface, f"{spec.address(number)}/{spec.network.prefixlen}")
     if outer != namespace:
         _connect_home(spec, number)
     attach(spec, veth)

@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from .shell import ENVIRONMENT
@@ -28,7 +29,7 @@ def start(
     *,
     log: Path,
     lock: int,
-    environment: Mapping[str, str] | None = None,
+    environment: Mapping[str, str] = ENVIRONMENT,
 ) -> None:
     """Start a program in its own session, and return at once.
 
@@ -42,7 +43,7 @@ def start(
             stdin=lock,
             stdout=output,
             stderr=output,
-            env=environment or ENVIRONMENT,
+            env=environment,
             check=True,
         )
 
@@ -63,7 +64,5 @@ def kill(pid: int) -> None:
     """Kill a process. No error if it has already ended."""
     if pid <= 1:
         raise ValueError(f"{pid} is not the id of a single process")
-    try:
+    with suppress(ProcessLookupError):
         os.kill(pid, signal.SIGKILL)
-    except ProcessLookupError:
-        return

@@ -16,18 +16,18 @@ BOOT_SECONDS = 120
 """How long one host may take. Every host adds two seconds, because they share the processors."""
 
 
-class Knock:
+class Banner:
     """Checks whether a server answers, over a single connection that stays open until it does.
 
     Abandoned connections would slow down a slow host even more.
     """
 
     def __init__(
-        self, family: int, address: Callable[[], tuple[str, int] | str], says: bytes, expects: bytes
+        self, family: int, address: Callable[[], tuple[str, int] | str], request: bytes, expects: bytes
     ) -> None:
         self._family = family
         self._address = address
-        self._says = says
+        self._request = request
         self._expects = expects
         self._socket: socket.socket | None = None
 
@@ -36,13 +36,13 @@ class Knock:
         try:
             if self._socket is None:
                 self._socket = self._open()
-            heard = self._socket.recv(256)
+            answer = self._socket.recv(256)
         except BlockingIOError:
             return False
         except (OSError, OverweaveError):
-            heard = b""
+            answer = b""
         self.close()
-        return self._expects in heard
+        return self._expects in answer
 
     def close(self) -> None:
         if self._socket is not None:
@@ -56,19 +56,19 @@ class Knock:
         if outcome not in (0, errno.EINPROGRESS):
             fresh.close()
             raise OSError(outcome, "no connection")
-        if self._says:
-            fresh.send(self._says)
+        if self._request:
+            fresh.send(self._request)
         return fresh
 
 
-class Arrival:
+class BootingHost:
     """A host that is booting. ``greeted``: its sshd has already answered."""
 
     def __init__(self, host: LabHost) -> None:
         self.host = host
         self.greeted = False
-        self._sshd = Knock(socket.AF_INET, lambda: (host.address, 22), b"", b"SSH-")
-        self._engine = Knock(
+        self._sshd = Banner(socket.AF_INET, lambda: (host.address, 22), b"", b"SSH-")
+        self._engine = Banner(
             socket.AF_UNIX,
             lambda: f"/proc/{host.pid}/root/run/docker.sock",
             b"GET /_ping HTTP/1.0\r\n\r\n",
@@ -104,17 +104,17 @@ def wait_until_up(hosts: Sequence[LabHost], progress: Callable[[str], None]) -> 
     """
     begin = monotonic()
     seconds = BOOT_SECONDS + 2 * len(hosts)
-    arrivals = [Arrival(host) for host in hosts]
-    missing = list(arrivals)
+    booting = [BootingHost(host) for host in hosts]
+    missing = list(booting)
     greeted: dict[str, float] = {}
 
-    def look() -> bool:
-        for arrival in list(missing):
-            up, host = arrival.up(), arrival.host
-            if arrival.greeted:
+    def all_up() -> bool:
+        for one in list(missing):
+            up, host = one.up(), one.host
+            if one.greeted:
                 greeted.setdefault(host.name, monotonic() - begin)
             if up:
-                missing.remove(arrival)
+                missing.remove(one)
                 progress(
                     f"{host.name} ({host.address}, {host.engine}) is up: "
                     f"ssh after {greeted[host.name]:.1f} s, engine after {monotonic() - begin:.1f} s"
@@ -122,7 +122,7 @@ def wait_until_up(hosts: Sequence[LabHost], progress: Callable[[str], None]) -> 
         return not missing
 
     try:
-        wait_for(look, seconds, "ssh and an active engine")
+        wait_for(all_up, seconds, "ssh and an active engine")
     except DeadlineExceeded as error:
         first = missing[0]
         what = "the engine is not active" if first.greeted else "the host does not answer ssh"
@@ -132,5 +132,5 @@ def wait_until_up(hosts: Sequence[LabHost], progress: Callable[[str], None]) -> 
             hint=ANEW,
         ) from error
     finally:
-        for arrival in arrivals:
-            arrival.close()
+        for one in booting:
+            one.close()

@@ -45,7 +45,9 @@ def run(*words: str, stdin: bytes = b"", timeout: float = 120, host: str = "") -
         raise DeadlineExceeded(
             f"`{command.shell()}` did not finish within {timeout:g} s", host=host, hint=ANEW
         ) from None
-    return Result(command, done.returncode, _decoded(done.stdout), _decoded(done.stderr))
+    return Result(
+        command, done.returncode, done.stdout.decode(errors="replace"), done.stderr.decode(errors="replace")
+    )
 
 
 def must(*words: str, stdin: bytes = b"", timeout: float = 120) -> str:
@@ -54,7 +56,3 @@ def must(*words: str, stdin: bytes = b"", timeout: float = 120) -> str:
     if not result.ok:
         raise CommandFailed(result.command.shell(), result.status, result.output)
     return result.stdout
-
-
-def _decoded(raw: bytes) -> str:
-    return raw.decode("utf-8", "replace")

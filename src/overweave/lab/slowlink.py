@@ -2,7 +2,7 @@
 
 slowlink.py CABLE PLUG LOSS_PERCENT DELAY_MS
 
-It carries Ethernet frames between the interface CABLE and a new interface PLUG, and delays or loses frames
+It forwards Ethernet frames between the interface CABLE and a new interface PLUG, and delays or loses frames
 that come from CABLE. It ends when either interface disappears, and removes PLUG.
 """
 
@@ -27,7 +27,7 @@ FRAME = 65536
 
 
 def main(cable_name: str, plug_name: str, loss_percent: float, delay_ms: float) -> None:
-    """Carry frames until an interface disappears, then raise `OSError`."""
+    """Forward frames until an interface disappears, then raise `OSError`."""
     cable = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
     cable.bind((cable_name, ETH_P_ALL))
     cable.setblocking(False)

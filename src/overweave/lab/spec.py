@@ -141,7 +141,6 @@ class Spec:
         return self.home[2] if number in self.behind_nat else self.address(number)
 
     def engine(self, number: int) -> str:
-        """The engine of a host."""
         return self.engines[(number - 1) % len(self.engines)]
 
     def image(self, number: int) -> Path:

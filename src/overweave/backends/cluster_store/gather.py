@@ -20,7 +20,6 @@ from overweave.overlay.backend import no_store
 from overweave.overlay.gather import ask_until, gather_facts
 from overweave.overlay.session import Session
 from overweave.remote import certificates
-from overweave.remote.apply.gossip import view
 from overweave.remote.certificates import Issuer
 from overweave.remote.facts.credentials import AUTHORITY, settled
 from overweave.remote.facts.fleet import FleetFacts, StoreFacts
@@ -31,6 +30,7 @@ from overweave.remote.facts.store import records as store_records
 from overweave.remote.facts.store import service as store_service
 from overweave.remote.facts.store.external import External
 from overweave.remote.facts.store.remembered import Remembered
+from overweave.remote.gossip.exchange import view
 from overweave.remote.stores import consul
 
 from . import agent as store_agent

@@ -16,7 +16,6 @@ from overweave.overlay.addresses import addresses
 from overweave.overlay.backend_removal import Dead, Removal
 from overweave.overlay.leaving import gather_live
 from overweave.overlay.session import Session
-from overweave.remote.apply.gossip import view
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -27,6 +26,7 @@ from overweave.remote.facts.store import consul as store_facts
 from overweave.remote.facts.store.consul import Member
 from overweave.remote.facts.store.records import NODES
 from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
+from overweave.remote.gossip.exchange import view
 from overweave.remote.steps import Plan, RemoveNetwork, make_plan, some
 
 from . import leave, obstacles, remaining, teardown

@@ -1,5 +1,4 @@
-"""Which hosts know each other in the tunnel, who begins, and through whom those go that don't reach each
-other. Pure."""
+"""Which hosts know each other in the tunnel, who initiates, and who relays for whom. Pure."""
 
 from __future__ import annotations
 
@@ -20,15 +19,15 @@ from overweave.remote.facts.survey import Survey
 from overweave.remote.facts.tunnel_files import Entry
 from overweave.remote.steps import some
 
-from .interface import is_up, tunnel_interfaces
+from .interface import inner_addresses, is_up, tunnels_of
 
 Pair = tuple[str, str]
 
 
 @dataclass(frozen=True)
 class Connections:
-    """``entries``: the others that each host is to know. ``relayed`` has the host that passes on the packets
-    of two others, and ``cut_off`` the pairs for which there is none."""
+    """``entries``: the others that each host is to know. ``relayed`` has the host that relays between two
+    others, and ``cut_off`` the pairs for which there is none."""
 
     entries: Mapping[str, tuple[Entry, ...]]
     relayed: Mapping[Pair, str] = field(default_factory=dict)
@@ -41,7 +40,7 @@ class Connections:
 
     @cached_property
     def relays(self) -> frozenset[str]:
-        """The hosts that pass on packets between others."""
+        """The hosts that relay between others."""
         return frozenset(e.host for entries in self.entries.values() for e in entries if len(e.allowed) > 1)
 
 
@@ -51,15 +50,11 @@ def connections(facts: FleetFacts) -> Connections:
     if not facts.survey and (entries := connected(facts)):
         return Connections(entries)
     names = facts.fleet.names
-    reached = (
-        facts.survey.reached
-        if facts.survey
-        else keeping_known(facts, _own_endpoints(facts), facts.fleet.names)
-    )
+    reached = facts.survey.reached if facts.survey else keeping_known(facts, _own_endpoints(facts), names)
     pairs = [(a, b) for at, a in enumerate(names) for b in names[at + 1 :]]
     apart = [pair for pair in pairs if pair not in reached and pair[::-1] not in reached]
     relayed = _choose_relays(names, apart)
-    addresses = {name: str(own.ip) for name, own in tunnel_interfaces(facts.fleet, facts.hosts).items()}
+    addresses = inner_addresses(facts)
     advertised = addresses | _advertised(facts)
     through: dict[Pair, list[str]] = {}
     for (a, b), relay in relayed.items():
@@ -68,8 +63,8 @@ def connections(facts: FleetFacts) -> Connections:
     place = {name: at for at, name in enumerate(names)}
 
     def entry(a: str, b: str) -> Entry:
-        behind = (b, *through.get((a, b), ()))
-        allowed, kept = (tuple(known[name] for name in behind) for known in (addresses, advertised))
+        served = (b, *through.get((a, b), ()))
+        allowed, kept = (tuple(known[name] for name in served) for known in (addresses, advertised))
         return Entry(
             b,
             reached.get((a, b), ""),
@@ -82,7 +77,7 @@ def connections(facts: FleetFacts) -> Connections:
     entries = {
         a: (
             *(entry(a, b) for b in names if b != a and ((a, b) in reached or (b, a) in reached)),
-            *_strangers(facts, a, addresses),
+            *_unnamed_entries(facts, a, addresses),
         )
         for a in names
     }
@@ -94,37 +89,37 @@ def _advertised(facts: FleetFacts) -> dict[str, str]:
 
 
 def as_reached_before(facts: FleetFacts) -> FleetFacts:
-    """The facts with a survey that repeats what the hosts have noted of each other."""
+    """The facts with a survey that repeats what the hosts have recorded of each other."""
     return replace(facts, survey=Survey(noted_endpoints(facts)))
 
 
 def noted_endpoints(facts: FleetFacts) -> dict[Pair, str]:
-    """The HOST:PORT at which the tunnel of one host looks for another."""
-    names = {str(own.ip): name for name, own in tunnel_interfaces(facts.fleet, facts.hosts).items()}
+    """The HOST:PORT at which the tunnel of one host expects another."""
+    names = {address: name for name, address in inner_addresses(facts).items()}
     return {
         (name, names[entry.allowed[0]]): entry.endpoint
-        for name in facts.fleet.names
-        for entry in facts.hosts[name].tunnel.entries
+        for name, tunnel in tunnels_of(facts).items()
+        for entry in tunnel.entries
         if entry.endpoint and entry.allowed[0] in names
     }
 
 
 def connected(facts: FleetFacts) -> dict[str, tuple[Entry, ...]] | None:
-    """What the hosts know of each other; None if any of them lacks a way to another, or has an old one."""
+    """What the hosts know of each other; None if any of them lacks a path to another, or has an old one."""
     fleet = facts.fleet
     names = {host.tunnel.key: name for name in fleet.names if (host := facts.hosts[name]).tunnel.key}
     if len(names) < len(fleet.names):
         return None
-    addresses = {name: str(own.ip) for name, own in tunnel_interfaces(fleet, facts.hosts).items()}
+    addresses = inner_addresses(facts)
     advertised = addresses | _advertised(facts)
     entries = {}
     for name in fleet.names:
         tunnel = facts.hosts[name].tunnel
         if not tunnel.follows_entries or not is_up(facts.hosts[name]):
             return None
-        ways = {both: e for e in tunnel.entries for both in zip(e.allowed, e.advertised, strict=False)}
+        paths = {both: e for e in tunnel.entries for both in zip(e.allowed, e.advertised, strict=False)}
         for other, address in addresses.items():
-            entry = ways.get((address, advertised[other]))
+            entry = paths.get((address, advertised[other]))
             if other != name and not (entry and _is_valid(facts, name, entry, names.get(entry.key, ""))):
                 return None
         entries[name] = tuple(replace(e, host=names.get(e.key, e.host)) for e in tunnel.entries)
@@ -134,7 +129,7 @@ def connected(facts: FleetFacts) -> dict[str, tuple[Entry, ...]] | None:
 def _is_valid(facts: FleetFacts, name: str, entry: Entry, peer: str) -> bool:
     """Whether an entry of a host can lead to ``peer``, a host of the fleet, or "" for another one."""
     if not peer:
-        # Only a relay stands for more than itself. What had this address before has another key.
+        # Only a relay has more than its own address. What had this address before has another key.
         return len(entry.allowed) > 1
     if _is_outdated(facts, entry, peer):
         return False
@@ -176,7 +171,7 @@ def keeping_known(
 ) -> dict[Pair, str]:
     """``reached``, in which the endpoints to and from some hosts are only ``guessed``. What the hosts'
     tunnels have takes the place of a guess, unless it is outdated."""
-    names = {str(own.ip): name for name, own in tunnel_interfaces(facts.fleet, facts.hosts).items()}
+    names = {address: name for name, address in inner_addresses(facts).items()}
     kept = dict(reached)
     for name in facts.fleet.names:
         for entry in facts.hosts[name].tunnel.entries:
@@ -229,7 +224,7 @@ def _choose_relays(names: tuple[str, ...], apart: list[Pair]) -> dict[Pair, str]
     return relayed
 
 
-def _strangers(facts: FleetFacts, name: str, addresses: Mapping[str, str]) -> Iterator[Entry]:
+def _unnamed_entries(facts: FleetFacts, name: str, addresses: Mapping[str, str]) -> Iterator[Entry]:
     """The entries of hosts that this run was not asked about."""
     keys = {host.tunnel.key for host in facts.hosts.values()}
     named = set(addresses.values())
@@ -240,8 +235,10 @@ def _strangers(facts: FleetFacts, name: str, addresses: Mapping[str, str]) -> It
 
 def unnamed_peers(facts: FleetFacts) -> set[str]:
     """Hosts of the tunnel that were not named."""
-    addresses = {name: str(own.ip) for name, own in tunnel_interfaces(facts.fleet, facts.hosts).items()}
-    return {one_line(e.host, 60) for name in facts.fleet.names for e in _strangers(facts, name, addresses)}
+    addresses = inner_addresses(facts)
+    return {
+        one_line(e.host, 60) for name in facts.fleet.names for e in _unnamed_entries(facts, name, addresses)
+    }
 
 
 def refuse_part(facts: FleetFacts) -> None:
@@ -253,23 +250,23 @@ def refuse_part(facts: FleetFacts) -> None:
         )
 
 
-def has_moved(host: HostFacts, noted: str, seen: str) -> bool:
+def has_moved(host: HostFacts, recorded: str, seen: str) -> bool:
     """A host may answer from another one of its addresses, and a name is looked up again."""
-    old = ipv4(noted.rpartition(":")[0])
+    old = ipv4(recorded.rpartition(":")[0])
     # A router may forward one of its addresses, and send from another.
     forwarded = old == host.reached_at and not _is_on_link(host, old)
     return bool(old) and old != seen.rpartition(":")[0] and not (forwarded or host.interfaces.holding(old))
 
 
 def is_stale(facts: FleetFacts) -> bool:
-    """Whether a host of the fleet is silent for another one, or no longer where that has noted it."""
+    """Whether a host of the fleet is silent for another one, or no longer where that has recorded it."""
     hosts = {host.tunnel.key: host for name in facts.fleet.names if (host := facts.hosts[name]).tunnel.key}
     for host in hosts.values():
-        noted = {entry.key: entry.endpoint for entry in host.tunnel.entries}
+        recorded = {entry.key: entry.endpoint for entry in host.tunnel.entries}
         for peer in host.tunnel.running.peers if host.tunnel.running else ():
             if peer.key in hosts and (
                 not host.tunnel.answers(peer)
-                or has_moved(hosts[peer.key], noted.get(peer.key, ""), peer.endpoint)
+                or has_moved(hosts[peer.key], recorded.get(peer.key, ""), peer.endpoint)
             ):
                 return True
     return False

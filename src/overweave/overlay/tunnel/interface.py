@@ -13,10 +13,10 @@ from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.parsing import ipv4
-from overweave.remote.facts.tunnel import INTERFACE
+from overweave.remote.facts.tunnel import INTERFACE, TunnelFacts
 
 ROOM = 4
-"""How many addresses the range has for each host of now."""
+"""How many addresses the range has for each present host."""
 
 
 def settle_tunnel(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
@@ -81,7 +81,7 @@ def tunnel_interfaces(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> dict[str,
     chosen: dict[str, IPv4Interface] = {}
     for name in fleet.names:
         settings = hosts[name].tunnel.settings
-        # A cloned machine has its model's.
+        # A cloned machine has the address of its original.
         if settings and settings.address not in chosen.values():
             chosen[name] = settings.address
     # Hosts that were not named have addresses, too. One that was installed anew gets its own back.
@@ -99,13 +99,22 @@ def tunnel_interfaces(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> dict[str,
     return {name: chosen[name] for name in fleet.names if name in chosen}
 
 
+def tunnels_of(facts: FleetFacts) -> dict[str, TunnelFacts]:
+    return {name: facts.hosts[name].tunnel for name in facts.fleet.names}
+
+
+def inner_addresses(facts: FleetFacts) -> dict[str, str]:
+    """`tunnel_interfaces` without prefix lengths."""
+    return {name: str(own.ip) for name, own in tunnel_interfaces(facts.fleet, facts.hosts).items()}
+
+
 def tunnel_mtu(facts: FleetFacts, sizes: Iterable[int]) -> int:
     """The MTU of the tunnel. ``sizes`` are those of the interfaces below it."""
     fleet = facts.fleet
     there = [s.mtu for name in fleet.names if (s := facts.hosts[name].tunnel.settings)]
     if fleet.tunnel and fleet.tunnel.keeping:
-        # The networks that exist keep their size, so the tunnel carries what the cards did: in two packets
-        # where one is too small.
+        # The networks that exist keep their size, so the tunnel keeps the MTU of the interfaces, and its own
+        # packets are fragmented where needed.
         return min(there or sizes, default=1500)
     if there and not fleet.network.mtu:
         return min(there)

@@ -7,13 +7,13 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, ProvePairs, ReplaceTunnelKeys, Stage, make_plan
 
 from .connections import refuse_part
-from .interface import is_up
+from .interface import is_up, tunnels_of
 
 
 def replace_keys(facts: FleetFacts) -> Plan:
     """The plan; empty if no host has a tunnel. Raises `Refused` unless all its hosts were named, and answer
     each other: whoever misses a new key is cut off."""
-    tunnels = {name: facts.hosts[name].tunnel for name in facts.fleet.names}
+    tunnels = tunnels_of(facts)
     if not any(tunnel.settings for tunnel in tunnels.values()):
         return Plan()
     refuse_part(facts)

@@ -1,6 +1,6 @@
 """Moves a running overlay into the tunnel and out of it, host by host. Pure.
 
-The engines keep their addresses, so nothing restarts and no quorum changes: only the way of their packets
+The engines keep their addresses, so nothing restarts and no quorum changes: only the path of their packets
 does. docs/contributing/decisions.md says why.
 """
 
@@ -11,10 +11,10 @@ from collections.abc import Iterator, Sequence
 from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.overlay.addresses import addresses
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.tunnel_files import Routes
 from overweave.remote.steps import ClosePorts, Plan, ProvePairs, RouteOverlay, Stage, make_plan
 
 from .connections import connections
+from .interface import tunnels_of
 from .phases import close_ports, overlay_ports
 
 INTO, OUT_OF = "it is to be encrypted", "the fleet leaves the tunnel"
@@ -24,13 +24,12 @@ def unrouted(facts: FleetFacts) -> list[str]:
     """Hosts that need routes into the tunnel, and lack some."""
     if not facts.fleet.tunnel or not facts.fleet.tunnel.keeping:
         return []
-    tunnels = {name: facts.hosts[name].tunnel for name in facts.fleet.names}
-    return [name for name, tunnel in tunnels.items() if not (tunnel.routes.whole and tunnel.routed)]
+    return [name for name, t in tunnels_of(facts).items() if not (t.routes.whole and t.routed)]
 
 
 def is_outside(facts: FleetFacts) -> bool:
     """Whether an overlay runs that is still to move into the tunnel."""
-    tunnels = (facts.hosts[name].tunnel for name in facts.fleet.names)
+    tunnels = tunnels_of(facts).values()
     return bool(unrouted(facts)) and not any(tunnel.closed or tunnel.routes.whole for tunnel in tunnels)
 
 
@@ -39,7 +38,7 @@ def update_routes(facts: FleetFacts) -> Plan:
     if not facts.fleet.tunnel or not facts.fleet.tunnel.keeping:
         return Plan()
     ports, lacking, advertise = overlay_ports(facts), set(unrouted(facts)), addresses(facts)[0]
-    previous = {name: had for name, had in _routes(facts).items() if name in lacking or had.ports != ports}
+    previous = {n: t.routes for n, t in tunnels_of(facts).items() if n in lacking or t.routes.ports != ports}
     inside = {name: advertise[name].address for name in previous}
     step = RouteOverlay("", INTO, tuple(previous), ports, inside, previous)
     return make_plan(Stage("routes", (step,) if previous else ()))
@@ -57,7 +56,7 @@ def move_in(facts: FleetFacts, batch: Batch) -> Plan:
 
 def move_out(facts: FleetFacts, batch: Batch) -> Plan:
     """The plan that opens the overlay's ports, and sends it past the tunnel. The tunnel itself stays."""
-    tunnels = {name: facts.hosts[name].tunnel for name in facts.fleet.names}
+    tunnels = tunnels_of(facts)
     opened = tuple(ClosePorts(name, OUT_OF, (), t.closed) for name, t in tunnels.items() if t.closed)
     # A host without routes or an address of its own is still to get both.
     inside = [n for n, t in tunnels.items() if t.routes.ports or (t.settings and not t.settings.keeps)]
@@ -68,8 +67,7 @@ def move_out(facts: FleetFacts, batch: Batch) -> Plan:
 def _turns(facts: FleetFacts, order: Sequence[str], batch: Batch, *, into: bool) -> Iterator[Stage]:
     """For each batch of hosts, their routes and then the proof of their pairs."""
     ports, advertise = overlay_ports(facts), addresses(facts)[0]
-    routes = _routes(facts)
-    previous = {name: routes[name] for name in order}
+    previous = {name: facts.hosts[name].tunnel.routes for name in order}
     size = 1 if batch == ALL_AT_ONCE else batch.size(len(facts.fleet.hosts))
     why = INTO if into else OUT_OF
     for start in range(0, len(order), size):
@@ -78,7 +76,3 @@ def _turns(facts: FleetFacts, order: Sequence[str], batch: Batch, *, into: bool)
         inside = {name: advertise[name].address for name in (order[:end] if into else order[end:])}
         yield Stage("routes", (RouteOverlay("", why, moving, ports, inside, previous),), guarded=True)
         yield Stage("proof", (ProvePairs("", "if one is red, all hosts go back", moving),))
-
-
-def _routes(facts: FleetFacts) -> dict[str, Routes]:
-    return {name: facts.hosts[name].tunnel.routes for name in facts.fleet.names}

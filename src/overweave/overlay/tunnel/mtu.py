@@ -1,4 +1,4 @@
-"""How large the tunnel's packets are, and whether the paths below it carry them whole."""
+"""How large the tunnel's packets are, and whether the paths below it pass them unfragmented."""
 
 from __future__ import annotations
 

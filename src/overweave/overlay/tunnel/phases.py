@@ -12,7 +12,6 @@ from overweave.core.render import render, script
 from overweave.overlay.addresses import Advertise, addresses
 from overweave.overlay.phases import make_plan_of
 from overweave.overlay.preflight.needed_ports import needs, of_vxlan
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.tunnel import (
     CONFIG,
@@ -41,7 +40,7 @@ from overweave.remote.steps import (
 )
 
 from .connections import Connections, as_reached_before, connections, unnamed_peers
-from .interface import in_user_space, is_up, tunnel_interfaces
+from .interface import in_user_space, is_up, tunnel_interfaces, tunnels_of
 
 WHY = "the whole overlay goes through it"
 USER_SPACE = "it runs in user space (wireguard-go), which is many times slower than in a kernel"
@@ -111,9 +110,8 @@ def missing_packages(tools: Tools) -> tuple[str, ...]:
 def install_packages(deployment: Deployment) -> Stage:
     """Install WireGuard where it is missing."""
     steps = []
-    for name in deployment.facts.fleet.names:
-        tools = deployment.facts.hosts[name].tunnel.tools
-        if packages := missing_packages(tools):
+    for name, tunnel in tunnels_of(deployment.facts).items():
+        if packages := missing_packages(tools := tunnel.tools):
             why = "the tunnel needs it" if tools.kernel or tools.program else "its kernel has no WireGuard"
             steps.append(InstallPackages(name, why, tools.manager, packages))
     return Stage("packages", tuple(steps))
@@ -148,9 +146,9 @@ def install_tunnels(deployment: Deployment) -> Stage:
 
 
 def connect_tunnels(deployment: Deployment) -> Stage:
-    """Let the hosts exchange their public keys, and greet each other."""
+    """Let the hosts exchange their public keys, and make their first handshakes."""
     facts, wanted = deployment.facts, deployment.connections
-    hosts = {name: facts.hosts[name].tunnel for name in facts.fleet.names}
+    hosts = tunnels_of(facts)
     if all(t.follows_entries and set(t.entries) == set(wanted.entries[name]) for name, t in hosts.items()):
         return Stage("connections", ())
     new = [name for name, tunnel in hosts.items() if not tunnel.entries]
@@ -176,28 +174,26 @@ def close_ports(facts: FleetFacts) -> Plan:
         for name in facts.fleet.names
         if (closed := facts.hosts[name].tunnel.closed) != wanted
     )
-    return Plan((Stage("ports", steps),) if steps else ())
+    return make_plan(Stage("ports", steps))
 
 
 def remove_unused(facts: FleetFacts, teardown: Plan) -> Plan:
-    """The plan that removes the tunnel from all hosts behind a teardown; empty if an engine stays in a swarm
+    """The plan that removes the tunnel from all hosts after a teardown; empty if an engine stays in a swarm
     or a cluster store that knows it by its address in there."""
     tunnel = facts.fleet.tunnel
     if tunnel and tunnel.keeping.issuperset(facts.fleet.names) and not unnamed_peers(facts):
         return remove(facts, facts.fleet.names)
     leaving = {step.host for step in teardown.steps if isinstance(step, LeaveSwarm | RestartEngine)}
     staying = (facts.hosts[name] for name in facts.fleet.names if name not in leaving)
-    if any(
-        host.uses_store or (isinstance(host.engine, Engine) and host.engine.member.there) for host in staying
-    ):
+    if any(host.uses_store or host.member.there for host in staying):
         return Plan()
     return remove(facts, facts.fleet.names)
 
 
 def forget(facts: FleetFacts, address: str) -> Plan:
     """The plan that lets all hosts forget the one that has, or had, this address in the overlay. Another host
-    passes on what it did. Raises `Refused` if there is none that could."""
-    known = {name: facts.hosts[name].tunnel for name in facts.fleet.names}
+    takes over as a relay. Raises `Refused` if there is none that could."""
+    known = tunnels_of(facts)
     gone = {entry for tunnel in known.values() for entry in tunnel.entries if entry.advertised[0] == address}
     if not gone:
         return Plan()
@@ -216,7 +212,7 @@ def forget(facts: FleetFacts, address: str) -> Plan:
 
 
 def leave(facts: FleetFacts, name: str, address: str) -> Plan:
-    """The plan that lets the others forget a host that leaves, and then removes its tunnel. It comes behind
+    """The plan that lets the others forget a host that leaves, and then removes its tunnel. It comes after
     everything else. Raises like `forget`."""
     others = tuple(host for host in facts.fleet.hosts if host.name != name)
     forgotten = forget(facts.with_fleet(replace(facts.fleet, hosts=others)), address)
@@ -232,4 +228,4 @@ def remove(facts: FleetFacts, names: Collection[str]) -> Plan:
             steps.append(RemoveTunnel(name, MADE))
         if tunnel.packages:
             steps.append(RemovePackages(name, "the tunnel needed it", tunnel.tools.manager, tunnel.packages))
-    return Plan((Stage("tunnels", tuple(steps)),) if steps else ())
+    return make_plan(Stage("tunnels", tuple(steps)))

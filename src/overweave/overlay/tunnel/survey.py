@@ -8,7 +8,7 @@ from dataclasses import replace
 from ipaddress import IPv4Address
 
 from overweave.core.command import query_script
-from overweave.core.parallel import each
+from overweave.core.parallel import each, meanwhile
 from overweave.overlay.addresses import underlay_addresses, vxlan_port
 from overweave.overlay.preflight.needed_ports import listens
 from overweave.overlay.session import Session
@@ -25,26 +25,14 @@ from .mtu import with_bottleneck
 from .phases import missing_packages
 
 FIND = 'for name; do echo "$name $(getent ahostsv4 "$name" | sed -n "1s/ .*//p")"; done'
-INSTALLABLE, NAMES, PATHS = "packages", "names", "paths"
 
 
 def gather_before_tunnel(session: Session, facts: FleetFacts) -> FleetFacts:
     """The facts with a `Survey`, and with the ports that other programs have."""
-    packages: dict[str, str] = {}
-    found: dict[str, Mapping[str, str]] = {}
-    measured: list[PairFacts] = []
     candidates = _outer_endpoints(facts)
-
-    def look_at(what: str) -> None:
-        if what == INSTALLABLE:
-            packages.update(_try_packages(session, facts))
-        elif what == NAMES:
-            found.update(_look_up_endpoints(session, candidates[0]))
-        else:
-            measured.append(_measure(session, facts))
-
-    each((INSTALLABLE, NAMES, PATHS), look_at, cancel=session.cancel).all()
-    (own,) = measured
+    packages = meanwhile(lambda: _try_packages(session, facts))
+    lookups = meanwhile(lambda: _look_up_endpoints(session, candidates[0]))
+    own, found = _measure(session, facts), lookups()
     reached = _reached(
         facts, own, {name: f"{end.address}:{_port(facts).number}" for name, end in own.ends.items()}
     )
@@ -64,7 +52,7 @@ def gather_before_tunnel(session: Session, facts: FleetFacts) -> FleetFacts:
     survey = Survey(
         keeping_known(facts, reached, unmeasured),
         unmeasured=unmeasured,
-        uninstallable=packages,
+        uninstallable=packages(),
         unresolved={
             host: names
             for host, by_name in found.items()
@@ -75,10 +63,7 @@ def gather_before_tunnel(session: Session, facts: FleetFacts) -> FleetFacts:
 
 
 def _measure(
-    session: Session,
-    facts: FleetFacts,
-    *,
-    routers: Mapping[str, tuple[str, int]] | None = None,
+    session: Session, facts: FleetFacts, *, routers: Mapping[str, tuple[str, int]] | None = None
 ) -> PairFacts:
     """Measure at the port of the tunnel. Of the ports that the overlay needs inside, it is only seen whether
     they are free."""
@@ -116,18 +101,18 @@ def _reached(facts: FleetFacts, measured: PairFacts, at: Mapping[str, str]) -> d
 
 
 def _outer_endpoints(facts: FleetFacts) -> tuple[dict[str, str], dict[str, str]]:
-    """Where to look for hosts that may be behind a router, first and then: at the inventory's endpoint; else
+    """Where to probe for hosts that may be behind a router, first and then: at the inventory's endpoint; else
     where the tunnel has them already, and where ssh reaches them."""
-    noted: dict[str, str] = {}
+    known: dict[str, str] = {}
     for (_, name), at in noted_endpoints(facts).items():
         if not facts.hosts[name].interfaces.holding(at.rpartition(":")[0]):
-            noted.setdefault(name, at)
+            known.setdefault(name, at)
     outer = {}
     for host in facts.fleet.hosts:
         its = facts.hosts[host.name]
         if host.endpoint or not its.interfaces.holding(its.reached_at):
             outer[host.name] = endpoint(facts.fleet, host.name, its.reached_at)
-    first = outer | {name: at for name, at in noted.items() if not facts.fleet.host(name).endpoint}
+    first = outer | {name: at for name, at in known.items() if not facts.fleet.host(name).endpoint}
     return first, {name: at for name, at in outer.items() if at != first[name]}
 
 

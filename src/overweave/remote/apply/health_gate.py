@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterable, Mapping
 
 from overweave.core.command import query
-from overweave.core.errors import ConnectionProblem, DeadlineExceeded, EngineError, StoreError
-from overweave.core.parallel import each
-from overweave.core.waiting import wait_until
+from overweave.core.errors import DeadlineExceeded, EngineError
 from overweave.remote.facts.docker_unit import UNIT
 from overweave.remote.facts.parsing import properties
 from overweave.remote.steps import PassGate
+from overweave.remote.steps.store_restore import await_registered
 from overweave.remote.stores.consul import NODES
 
+from .containers import not_started, start_again
 from .gossip import join_gossip
-from .ran import not_started, start_again
 from .world import Ran, World
 
 REGISTERED_SECONDS = 20.0
@@ -23,6 +21,7 @@ STEADY_SECONDS = 5.0
 """How long an engine must run after systemd has restarted it: one that keeps dying answers for a moment each
 time. Its unit waits 2 s between starts, and gives up after the third in 60 s."""
 UP_SECONDS = 30.0
+JOURNAL = "see `journalctl -u docker` on the host"
 _SHOW = query("systemctl", "show", "-p", "ActiveState,NRestarts,MainPID", UNIT)
 
 
@@ -32,14 +31,14 @@ def pass_gate(step: PassGate, world: World, ran: Mapping[str, Iterable[Ran]]) ->
 
     Raises an `OverweaveError`, such as `DeadlineExceeded`, that names the hosts that don't work.
     """
-    each(step.hosts, lambda host: _engine_answers(host, world), cancel=world.cancel).all()
+    world.each(step.hosts, lambda host: _engine_answers(host, world))
     if step.nodes:
-        _registered(step, world)
+        _registered(step.nodes, world)
     islands = join_gossip(step.gossip, world) if step.gossip else []
-    each(step.hosts, lambda h: _containers_back(h, step, world, ran.get(h, ())), cancel=world.cancel).all()
+    world.each(step.hosts, lambda h: _containers_back(h, step, world, ran.get(h, ())))
     if step.prove:
         world.prove(step.hosts)
-    each(step.hosts, lambda host: _stays_up(host, world), cancel=world.cancel).all()
+    world.each(step.hosts, lambda host: _stays_up(host, world))
     return islands
 
 
@@ -54,65 +53,36 @@ def _engine_answers(host: str, world: World) -> None:
             return False
         return True
 
-    wait_until(
-        answers,
-        what="the engine does not answer",
-        seconds=REGISTERED_SECONDS,
-        clock=world.clock,
-        host=host,
-        hint="see `journalctl -u docker` on the host",
-    )
+    world.wait(answers, REGISTERED_SECONDS, "the engine does not answer", hint=JOURNAL)
 
 
-def _registered(step: PassGate, world: World) -> None:
-    missing = list(step.nodes)
-
-    def all_there() -> bool:
-        # A store that has just restarted may not answer yet.
-        with contextlib.suppress(StoreError, ConnectionProblem):
-            nodes = {key.removeprefix(NODES) for key in world.store.keys(NODES)}
-            missing[:] = [host for host, node in step.nodes.items() if node not in nodes]
-        return not missing
-
-    try:
-        # All hosts wait for it, and asking takes 3 ms.
-        wait_until(all_there, what="", seconds=REGISTERED_SECONDS, clock=world.clock, longest=0.2)
-    except DeadlineExceeded as e:
-        who = ", ".join(missing)
-        e.message = f"{who}: the engine is not registered in the store after {REGISTERED_SECONDS:g} s"
-        e.hint = f"is the store's port open from {who}? `fab preflight` tests it"
-        raise
+def _registered(nodes: Mapping[str, str], world: World) -> None:
+    if who := ", ".join(await_registered(nodes, lambda: world.store.keys(NODES), world, REGISTERED_SECONDS)):
+        raise DeadlineExceeded(
+            f"{who}: the engine is not registered in the store after {REGISTERED_SECONDS:g} s",
+            hint=f"is the store's port open from {who}? `fab preflight` tests it",
+        )
 
 
 def _containers_back(host: str, step: PassGate, world: World, ran: Iterable[Ran]) -> None:
-    left = start_again(host, ran, world)
-    if left and step.started:
+    if left := start_again(host, ran, world):
+        if not step.started:
+            raise not_started(host, left)
         world.unstarted.append(not_started(host, left))
-    elif left:
-        raise not_started(host, left)
 
 
 def _stays_up(host: str, world: World) -> None:
     runs = ""
     since = world.clock.monotonic()
-    restarts = "0"
 
-    def steady() -> bool:
-        nonlocal runs, since, restarts
+    def problem() -> str:
+        nonlocal runs, since
         (shown,) = world.writers[host].ask(_SHOW)
         state = properties(shown.stdout)
-        restarts = state.get("NRestarts", "0")
-        if state.get("ActiveState") != "active":
-            runs = ""
-            return False
-        if state.get("MainPID", "") != runs:
-            runs, since = state.get("MainPID", ""), world.clock.monotonic()
-        return restarts in ("", "0") or world.clock.monotonic() - since >= STEADY_SECONDS
+        restarts, active = state.get("NRestarts", "0"), state.get("ActiveState") == "active"
+        if (pid := state.get("MainPID", "") if active else "") != runs:
+            runs, since = pid, world.clock.monotonic()
+        steady = active and (restarts in ("", "0") or world.clock.monotonic() - since >= STEADY_SECONDS)
+        return "" if steady else f"the engine does not stay up; systemd has restarted it {restarts} times"
 
-    try:
-        wait_until(steady, what="", seconds=UP_SECONDS, clock=world.clock)
-    except DeadlineExceeded as e:
-        e.host = host
-        e.message = f"the engine does not stay up; systemd has restarted it {restarts} times"
-        e.hint = "see `journalctl -u docker` on the host"
-        raise
+    world.wait_out(problem, UP_SECONDS, JOURNAL)

@@ -1,4 +1,4 @@
-"""Runs a plan stage by stage, and takes back the changes of hosts that did not pass their gate."""
+"""Runs a plan stage by stage, and rolls back the changes of hosts that did not pass their gate."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from overweave.core.parallel import each
 from overweave.remote.audit import FAILED, OK
 from overweave.remote.steps import Plan, RemoveFile
 
-from .ran import not_started, start_again
+from .containers import not_started, start_again
+from .rollback import commit, roll_back
 from .stage import run_stage
-from .way_back import settle, take_back
 from .world import Done, World
 
 
@@ -17,13 +17,13 @@ def apply(plan: Plan, world: World, done: Done | None = None, *, go_on: bool = F
     """Run all steps. Raises the error of the first stage in which a host failed. Later stages then don't run,
     except with ``go_on``. ``done`` is filled even if this raises.
 
-    After an error or Ctrl-C, the changes of guarded stages are taken back on every host that has not passed
+    After an error or Ctrl-C, the changes of guarded stages are rolled back on every host that has not passed
     its gate. The error says how that went.
     """
     done = Done() if done is None else done
     failed: list[OverweaveError] = []
     hosts = list(dict.fromkeys(step.host for step in plan.steps if step.host)) or list(world.writers)
-    each(hosts, lambda host: _begin(host, plan, world), cancel=world.cancel).all()
+    world.each(hosts, lambda host: _begin(host, plan, world))
     outcome = FAILED
     try:
         for stage in plan.stages:
@@ -38,22 +38,21 @@ def apply(plan: Plan, world: World, done: Done | None = None, *, go_on: bool = F
         if failed:
             failed[0].also += [f"and then: {e}" for e in failed[1:]]
             raise failed[0]
-        # An earlier run may have left notes that it could not take back: they are obsolete now.
-        settles_all = any(stage.guarded for stage in plan.stages) or any(
-            isinstance(s, RemoveFile) for s in plan.steps
-        )
-        # A host that lets others into its swarm has notes, but may have no step.
-        settle(list(dict.fromkeys([*(hosts if settles_all else []), *done.unsettled])), world, done)
+        # An earlier run may have left undo records that it could not run: they are obsolete now.
+        removes = any(isinstance(step, RemoveFile) for step in plan.steps)
+        commits_all = removes or any(stage.guarded for stage in plan.stages)
+        # A host that lets others into its swarm has undo records, but may have no step.
+        commit(list(dict.fromkeys([*(hosts if commits_all else []), *done.uncommitted])), world, done)
         _start_remaining(world, done)
         outcome = OK
     except OverweaveError as e:
-        take_back(e, world, done)
+        roll_back(e, world, done)
         _start_remaining(world, done)
         raise
     except KeyboardInterrupt:
         error = Interrupted("interrupted")
         world.cancel.set()
-        take_back(error, world, done)
+        roll_back(error, world, done)
         _start_remaining(world, done)
         raise error from None
     finally:

@@ -27,10 +27,10 @@ from overweave.remote.steps import (
 from overweave.remote.steps.base import MeshStep
 from overweave.remote.steps.files import FileStep
 
+from .containers import running
 from .gossip import join_gossip
 from .health_gate import pass_gate
-from .ran import running
-from .way_back import note, note_on_all, noting, settle
+from .rollback import commit, record_undo, record_undo_on_all, undo_commands
 from .window import Window
 from .world import Done, World
 
@@ -62,7 +62,7 @@ def run_stage(stage: Stage, world: World, done: Done) -> None:
 
     if "" in by_host:
         work("")
-    each(filter(None, by_host), work_in_turn if stage.in_turns else work, cancel=world.cancel).all()
+    world.each(filter(None, by_host), work_in_turn if stage.in_turns else work)
 
 
 def _take_files(steps: list[Step]) -> list[FileStep]:
@@ -74,7 +74,7 @@ def _take_files(steps: list[Step]) -> list[FileStep]:
 
 @contextmanager
 def _reported(step: Step, world: World, done: Done) -> Iterator[None]:
-    """Tell the user, the audit log and the run's log of the step that the block carries out."""
+    """Report the step that the block runs to the user, the audit log and the run's log."""
     host = step.host
     world.cancel.check()
     world.progress(host, f"{step}: {step.why}" if step.restarts else str(step))
@@ -91,11 +91,11 @@ def _reported(step: Step, world: World, done: Done) -> Iterator[None]:
 
 
 def _change_files(steps: Sequence[FileStep], world: World, done: Done, *, guarded: bool) -> None:
-    """One round trip for all steps. Each still runs only when its note is on the disk."""
+    """One round trip for all steps. Each still runs only when its undo record is on the disk."""
     host = steps[0].host
     world.cancel.check()
     world.lock(host)
-    changes = [[*(noting(step, done) if guarded else ()), step.change()] for step in steps]
+    changes = [[*(undo_commands(step, done) if guarded else ()), step.change()] for step in steps]
     results = world.writers[host].do_all([change for of_step in changes for change in of_step])
     with world.audit.together(host), closing(results):
         for step, of_step in zip(steps, changes, strict=True):
@@ -107,15 +107,13 @@ def _change_files(steps: Sequence[FileStep], world: World, done: Done, *, guarde
 def _provide_beside(
     image: ProvideImage, files: Sequence[FileStep], world: World, done: Done, *, guarded: bool
 ) -> None:
-    """Both have ended when this raises, so nothing arrives while changes are taken back."""
-    provide, write = (
-        partial(image.run, world),
-        partial(_change_files, files, world, done, guarded=guarded),
-    )
+    """Both have ended when this raises, so nothing arrives while changes are rolled back."""
+    provide = partial(image.run, world)
+    write = partial(_change_files, files, world, done, guarded=guarded)
     with _reported(image, world, done):
         world.lock(image.host)
         if guarded:
-            note(image, world, done)
+            record_undo(image, world, done)
         errors = each((provide, write), lambda work: work(), cancel=world.cancel).errors
         if provide in errors:
             raise errors[provide]
@@ -128,31 +126,30 @@ def _do(step: Step, world: World, done: Done, *, guarded: bool) -> None:
         islands = join_gossip(step.addresses, world)
         done.islands = done.islands or islands
     elif isinstance(step, PassGate):
-        islands = pass_gate(step, world, {host: rans.values() for host, rans in done.ran.items()})
+        islands = pass_gate(step, world, {host: ran.values() for host, ran in done.ran.items()})
         for host in step.hosts:
             done.ran.pop(host, None)
         done.islands = done.islands or islands
-        settled = [host for host in step.hosts if host not in step.later]
-        settle([host for host in settled if host in done.unsettled], world, done)
+        commit(
+            [host for host in step.hosts if host in done.uncommitted and host not in step.later], world, done
+        )
     elif isinstance(step, ProvePairs):
         world.prove(step.hosts)
     elif isinstance(step, MeshStep):
         for host in step.hosts:
             world.lock(host)
         if guarded:
-            note_on_all(step, world, done)
+            record_undo_on_all(step, world, done)
         step.run(world)
     else:
         world.lock(step.host)
-        noted = step
+        recorded = step
         if isinstance(step, RestartEngine | UpgradeEngine):
             # A job may have ended since the plan was made, and an earlier restart may have stopped others.
             ran = done.ran.setdefault(step.host, {})
-            ran |= {outcome.name: outcome for outcome in running(world.writers[step.host], step.stops)}
-            noted = replace(
-                step,
-                stops=tuple(undo.noted_name(outcome.name, paused=outcome.paused) for outcome in ran.values()),
-            )
+            ran |= {one.name: one for one in running(world.writers[step.host], step.stops)}
+            stops = tuple(undo.noted_name(one.name, paused=one.paused) for one in ran.values())
+            recorded = replace(step, stops=stops)
         if guarded:
-            note(noted, world, done)
+            record_undo(recorded, world, done)
         step.run(world)

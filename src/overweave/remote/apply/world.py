@@ -25,10 +25,10 @@ class Done:
 
     - ``islands``: the groups into which the gossip was split, if it was. They have been merged.
     - ``ran``: by host and name, the containers that ran when its engine restarted, until they run again.
-    - ``unsettled``: hosts whose changes can still be taken back.
+    - ``uncommitted``: hosts whose changes can still be rolled back.
     """
 
     steps: list[Step] = field(default_factory=list)
     islands: list[tuple[str, ...]] = field(default_factory=list)
-    unsettled: set[str] = field(default_factory=set)
+    uncommitted: set[str] = field(default_factory=set)
     ran: dict[str, dict[str, Ran]] = field(default_factory=dict)

@@ -47,7 +47,7 @@ class HostStep(BaseStep):
         """How the host rolls the step back; None if there is nothing to roll back. See also `no_undo`."""
 
     def undo_elsewhere(self) -> tuple[str, Note] | None:
-        """Another host that has to roll something back for this step, and its note."""
+        """Another host that has to roll something back for this step, and its undo record."""
         return None
 
     def undone_by(self, earlier: BaseStep) -> bool:
@@ -55,8 +55,8 @@ class HostStep(BaseStep):
         return False
 
     def set_aside(self) -> tuple[Change, Note] | None:
-        """The command that sets aside what the step replaces, and the note that removes it once the changes
-        are settled."""
+        """The command that sets aside what the step replaces, and the record that removes it once the changes
+        are committed."""
         return None
 
 

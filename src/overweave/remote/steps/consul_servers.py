@@ -8,16 +8,14 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from overweave.core.command import change_script
-from overweave.core.errors import CommandFailed, DeadlineExceeded, StoreError
+from overweave.core.errors import CommandFailed, StoreError
 from overweave.core.model import CONTAINER
-from overweave.core.parallel import each
 from overweave.core.store_protocols import ClusterStore
-from overweave.core.waiting import wait_until
 from overweave.remote import consul_version
 from overweave.remote.facts.store import consul as store_facts
 
 from .base import HostStep, no_undo
-from .etcd_servers import ServerGoes
+from .etcd_servers import RemoveServer
 from .store_program import StopsStore, forget, recover, refuse_dying
 from .store_restore import agents_known
 from .world import World
@@ -26,7 +24,7 @@ AGENT_SECONDS = 30.0
 VOTES_SECONDS = 60.0
 """Autopilot gives a new server its vote after 10 steady seconds."""
 GONE_SECONDS = 30.0
-PATIENCE_SECONDS = 10.0
+LEAVE_SECONDS = 10.0
 """How long a server may take to leave by itself. One that answers nobody never will."""
 VERSION = """\
 docker -H unix:///var/run/docker.sock run --rm --network none --entrypoint consul "$1" version
@@ -53,28 +51,23 @@ class AwaitAgent(HostStep):
         # Read first how far the new server must get: a store in use is written to all the time.
         target = max((_commit_index(world.consul(host)) for host in self.others), default=0)
         store = world.consul(self.host)
+        seconds = VOTES_SECONDS if self.votes else AGENT_SECONDS
         missing = "its agent does not answer"
 
-        def is_ready() -> bool:
+        def problem() -> str:
             nonlocal missing
             try:
                 agent = store_facts.agent(store)
             except StoreError:
                 refuse_dying(world.writers[self.host])
-                return False
-            with contextlib.suppress(StoreError):
-                missing = _missing(self, store, agent, target)
-                if missing == UNKNOWN:
-                    agents_known(self.host, world)
-            return not missing
+            else:
+                with contextlib.suppress(StoreError):
+                    missing = _missing(self, store, agent, target)
+                    if missing == UNKNOWN:
+                        agents_known(self.host, world)
+            return missing and f"after {seconds:g} s {missing}"
 
-        seconds = VOTES_SECONDS if self.votes else AGENT_SECONDS
-        try:
-            wait_until(is_ready, what="", seconds=seconds, clock=world.clock, longest=0.5)
-        except DeadlineExceeded as e:
-            e.host, e.message = self.host, f"after {seconds:g} s {missing}"
-            e.hint = f"see `{world.logs}` on the host"
-            raise
+        world.wait_out(problem, seconds, f"see `{world.logs}` on the host", longest=0.5)
 
     undo = no_undo("a host that went back alone would split the quorum")
 
@@ -100,7 +93,7 @@ class RetireServer(HostStep):
         runs on for 5 s, for those that still ask it. It is stopped without waiting for that."""
         stop = forget(self.run_as)
         if not self.id:
-            world.writers[self.host].do(stop)
+            world.do(self.host, stop)
             return
 
         def leave() -> None:
@@ -109,22 +102,20 @@ class RetireServer(HostStep):
 
         def stop_when_gone() -> None:
             _await_departure(self, world)
-            world.writers[self.host].do(stop)
+            world.do(self.host, stop)
 
-        each((leave, stop_when_gone), lambda act: act(), cancel=world.cancel).all()
+        world.each((leave, stop_when_gone), lambda act: act())
 
     undo = no_undo("a host that went back alone would split the quorum")
 
 
 @dataclass(frozen=True)
-class RemovePeer(ServerGoes):
+class RemovePeer(RemoveServer):
     """Remove a server from the quorum whose host is gone. ``id`` is its id in raft, ``name`` its agent's, ""
     if unknown. ``host`` has a server that stays."""
 
     def run(self, world: World) -> None:
         _remove_from(world.consul(self.host), self)
-
-    undo = no_undo("a host that went back alone would split the quorum")
 
 
 @dataclass(frozen=True)
@@ -138,7 +129,7 @@ class ForgetQuorum(StopsStore):
         return "stop its server, and delete its copy of the store"
 
     def run(self, world: World) -> None:
-        world.writers[self.host].do(forget(self.run_as))
+        world.do(self.host, forget(self.run_as))
 
     undo = no_undo("a host that went back alone would split the quorum")
 
@@ -158,7 +149,7 @@ class RecoverQuorum(StopsStore):
 
     def run(self, world: World) -> None:
         peers = json.dumps([{"id": self.id, "address": self.address, "non_voter": False}])
-        world.writers[self.host].do(recover(self.run_as, peers.encode()))
+        world.do(self.host, recover(self.run_as, peers.encode()))
 
     undo = no_undo("a host that went back alone would split the quorum")
 
@@ -177,7 +168,7 @@ class CheckVersion(HostStep):
         """Raises `Refused` if the image's version may not follow those that run."""
         output = ""
         with contextlib.suppress(CommandFailed):
-            output = world.writers[self.host].do(change_script(VERSION, self.image)).stdout
+            output = world.do(self.host, change_script(VERSION, self.image)).stdout
         version = consul_version.said(output)
         if refused := consul_version.forbidden(self.running, version):
             refused.message = f"{self.image}: {refused.message}"
@@ -217,12 +208,10 @@ class ForgetAgent(HostStep):
                 return self.agent not in known
             return False
 
-        wait_until(
+        world.wait(
             gone,
-            what=f"the store still lists its agent {self.agent}",
-            seconds=FORGET_SECONDS,
-            clock=world.clock,
-            host=self.host,
+            FORGET_SECONDS,
+            f"the store still lists its agent {self.agent}",
             hint="does that host still run? `fab store-status` shows it",
         )
 
@@ -266,17 +255,15 @@ def _await_departure(step: RetireServer, world: World) -> None:
                 is_alive = any(
                     member.name == step.name and member.alive for member in store_facts.members(store)
                 )
-                if (is_peer or is_alive) and world.clock.monotonic() - since > PATIENCE_SECONDS:
+                if (is_peer or is_alive) and world.clock.monotonic() - since > LEAVE_SECONDS:
                     _remove_from(store, step)
                 return not (is_peer or is_alive)
         return False
 
-    wait_until(
+    world.wait(
         gone,
-        what="the other servers still list this one",
-        seconds=GONE_SECONDS,
-        clock=world.clock,
-        host=step.host,
+        GONE_SECONDS,
+        "the other servers still list this one",
         hint="`fab store-status` shows who votes",
         longest=0.3,
     )

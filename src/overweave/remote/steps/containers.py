@@ -10,7 +10,6 @@ from typing import Any, ClassVar
 
 from overweave.core.command import Change, change
 from overweave.core.errors import EngineError
-from overweave.core.parallel import each
 from overweave.core.protocols import unless_gone
 from overweave.remote.facts import boot_unit
 from overweave.remote.undo import Note, bring_back, call, container_aside, if_exists
@@ -43,12 +42,9 @@ class RunContainer(HostStep):
         return (self.name,) if self.replace else ()
 
     def run(self, world: World) -> None:
-        """Create a container and start it.
-
-        If the start fails, nothing stays: not even its endpoint in the store, which would keep the name
+        """If the start fails, nothing stays: not even its endpoint in the store, which would keep the name
         taken. An endpoint that an earlier container of this name left there, as happens when its engine is
-        killed, is removed first (the engine answers 403).
-        """
+        killed, is removed first (the engine answers 403)."""
         engine = world.engine(self.host)
 
         def create_and_start() -> None:
@@ -114,7 +110,7 @@ class StopContainers(HostStep):
 
     def run(self, world: World) -> None:
         engine = world.engine(self.host)
-        each(self.names, lambda name: unless_gone(engine.stop_container, name), cancel=world.cancel).all()
+        world.each(self.names, lambda name: unless_gone(engine.stop_container, name))
 
     undo = no_undo("the same command goes on with the move")
 
@@ -168,7 +164,7 @@ class StartContainers(HostStep):
         def start(name: str) -> None:
             retry(lambda: unless_gone(engine.start_container, name), world)
 
-        each(self.names, start, cancel=world.cancel).all()
+        world.each(self.names, start)
 
     undo = no_undo("the same command goes on with the move")
 
@@ -213,6 +209,6 @@ class FinishBoot(HostStep):
         return "start the containers that Docker has given up, as after a boot"
 
     def run(self, world: World) -> None:
-        world.writers[self.host].do(change("systemctl", "--no-block", "restart", boot_unit.UNIT))
+        world.do(self.host, change("systemctl", "--no-block", "restart", boot_unit.UNIT))
 
     undo = no_undo("the same command goes on with the move")

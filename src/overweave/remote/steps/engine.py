@@ -12,9 +12,7 @@ from ipaddress import IPv4Address
 from overweave.core.command import change_script
 from overweave.core.errors import CommandFailed, EngineError, OverweaveError, Refused
 from overweave.core.model import Archive
-from overweave.core.parallel import each
 from overweave.core.protocols import Writer, unless_gone
-from overweave.core.waiting import wait_until
 from overweave.remote.facts.docker_unit import UNIT
 from overweave.remote.gossip.exchange import view
 from overweave.remote.lock import do_restarting
@@ -143,23 +141,22 @@ class ProvideImage(HostStep):
         return f"upload image {self.image}" if self.archive else f"pull image {self.image}"
 
     def run(self, world: World) -> None:
-        engine = world.engine(self.host)
-        if self.archive is not None:
-            shown = 0
+        if self.archive is None:
+            return self._pull(world)
+        shown = 0
 
-            def show_progress(sent: int, size: int) -> None:
-                nonlocal shown
-                percent = 100 * sent // max(size, 1)
-                if size > SHOWN and percent // 25 > shown:
-                    shown = percent // 25
-                    world.progress(
-                        self.host, f"upload image {self.image}: {percent} % of {size / 1e6:.0f} MB"
-                    )
+        def show_progress(sent: int, size: int) -> None:
+            nonlocal shown
+            percent = 100 * sent // max(size, 1)
+            if size > SHOWN and percent // 25 > shown:
+                shown = percent // 25
+                world.progress(self.host, f"upload image {self.image}: {percent} % of {size / 1e6:.0f} MB")
 
-            engine.load_image(self.image, self.archive, show_progress)
-            return
+        return world.engine(self.host).load_image(self.image, self.archive, show_progress)
+
+    def _pull(self, world: World) -> None:
         try:
-            engine.pull_image(self.image)
+            world.engine(self.host).pull_image(self.image)
         except EngineError as e:
             reason = e.message.removeprefix(f"pulling image {self.image}: ")
             raise Refused(
@@ -218,10 +215,10 @@ def _await_forgotten(address: str, peers: Mapping[str, str], world: World) -> No
     ("Conflicting address"), and an engine that hears so leaves the gossip for good."""
 
     def forgotten() -> bool:
-        views = each(peers, lambda name: view(world.writers[name], peers[name]), cancel=world.cancel).all()
+        views = world.each(peers, lambda name: view(world.writers[name], peers[name]))
         return not any(seen and seen.of(IPv4Address(address)) for seen in views.values())
 
     # Each drops members that are dead for 30 s, when it has probed all others, one a second.
     seconds = 2 * GOSSIP_SECONDS + len(peers)
     what, hint = f"the other engines forget {address}", "does another engine run at that address?"
-    wait_until(forgotten, what=what, seconds=seconds, clock=world.clock, interval=1.0, hint=hint)
+    world.wait(forgotten, seconds, what, hint=hint, interval=1.0)

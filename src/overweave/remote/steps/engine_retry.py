@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from overweave.core.errors import DeadlineExceeded, EngineError
-from overweave.core.waiting import wait_until
 
 from .world import World
 
@@ -21,20 +20,49 @@ def retry(act: Callable[[], object], world: World, *, also: Sequence[str] = ()) 
     with a manager that was just promoted ("context deadline exceeded"). So there are always at least two
     tries.
     """
-    failures: list[EngineError] = []
+    tries = 0
 
-    def succeeds() -> bool:
-        try:
-            act()
-        except EngineError as e:
-            if e.status != 500 and not any(words in e.message for words in also):
-                raise
-            failures.append(e)
-            return False
+    def attempt() -> bool:
+        nonlocal tries
+        tries += 1
+        act()
         return True
 
+    def temporary(error: EngineError) -> bool:
+        return error.status == 500 or any(words in error.message for words in also)
+
     try:
-        wait_until(succeeds, what="", seconds=RETRY_SECONDS, clock=world.clock, interval=0.2)
-    except DeadlineExceeded:
-        if len(failures) > 1 or not succeeds():
-            raise failures[-1] from None
+        wait_despite(temporary, attempt, world, RETRY_SECONDS, interval=0.2)
+    except EngineError as e:
+        if tries > 1 or not temporary(e):
+            raise
+        act()
+
+
+def wait_despite(
+    temporary: Callable[[EngineError], bool],
+    condition: Callable[[], bool],
+    world: World,
+    seconds: float,
+    what: str = "",
+    hint: str = "",
+    interval: float = 0.05,
+) -> None:
+    """As `World.wait`. A temporary error is raised only if the last try ends with it."""
+    error: EngineError | None = None
+
+    def holds() -> bool:
+        nonlocal error
+        try:
+            error = None
+            return condition()
+        except EngineError as e:
+            if not temporary(e):
+                raise
+            error = e
+            return False
+
+    try:
+        world.wait(holds, seconds, what, hint, interval=interval)
+    except DeadlineExceeded as e:
+        raise error or e from None

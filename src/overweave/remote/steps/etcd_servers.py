@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
-from overweave.core.errors import DeadlineExceeded, StoreError
-from overweave.core.waiting import wait_until
-from overweave.remote.facts.store import etcd as etcd_facts
-from overweave.remote.stores import etcd
+from overweave.core.errors import StoreError
+from overweave.core.store_protocols import EtcdStore
+from overweave.remote.facts.store.etcd import members
+from overweave.remote.stores.etcd import peer_url
 
 from .base import HostStep, no_undo
 from .world import World
@@ -18,13 +19,15 @@ Until then it only answers status 500."""
 
 
 @dataclass(frozen=True)
-class ServerGoes(HostStep):
+class RemoveServer(HostStep):
     id: str
     name: str
     address: str
 
     def __str__(self) -> str:
         return f"remove the server {self.name or '?'} at {self.address} from the quorum"
+
+    undo = no_undo("a host that went back alone would split the quorum")
 
 
 @dataclass(frozen=True)
@@ -38,14 +41,18 @@ class AddMember(HostStep):
         return f"add the server on {self.name} at {self.address} to the store"
 
     def run(self, world: World) -> None:
-        _change_members(self, world)
+        def add(store: EtcdStore) -> None:
+            if all(member.address.rpartition(":")[0] != self.address for member in members(store)):
+                store.add_member(peer_url(self.address))
+
+        _repeat(add, self.host, world)
 
     undo = no_undo("a host that went back alone would split the quorum")
 
 
 @dataclass(frozen=True)
 class MoveMember(HostStep):
-    """Tell a store in etcd the new address of the server on ``host``. ``via`` has a server that answers."""
+    """Give a store in etcd the new address of the server on ``host``. ``via`` has a server that answers."""
 
     via: str
     address: str
@@ -54,50 +61,37 @@ class MoveMember(HostStep):
         return f"tell the store that its server moves to {self.address}"
 
     def run(self, world: World) -> None:
-        _change_members(self, world)
+        def move(store: EtcdStore) -> None:
+            for member in members(store):
+                if member.name == self.host:
+                    store.move_member(member.id, peer_url(self.address))
+
+        _repeat(move, self.via, world)
 
     undo = no_undo("a host that went back alone would split the quorum")
 
 
 @dataclass(frozen=True)
-class RemoveMember(ServerGoes):
+class RemoveMember(RemoveServer):
     """Remove a server from a store in etcd by its ``id``. ``host`` has a server that stays."""
 
     def run(self, world: World) -> None:
-        _change_members(self, world)
+        def remove(store: EtcdStore) -> None:
+            if any(member.id == self.id for member in members(store)):
+                store.remove_member(self.id)
 
-    undo = no_undo("a host that went back alone would split the quorum")
+        _repeat(remove, self.host, world)
 
 
-def _change_members(step: AddMember | MoveMember | RemoveMember, world: World) -> None:
-    """Repeat the call until the list of servers shows the change: an answer may get lost."""
-    store = world.etcd(step.via if isinstance(step, MoveMember) else step.host)
-    why = "no answer"
+def _repeat(change: Callable[[EtcdStore], None], via: str, world: World) -> None:
+    """``change`` reads the list of servers first: the answer to its last try may have been lost."""
 
-    def done() -> bool:
-        nonlocal why
+    def problem() -> str:
         try:
-            members = etcd_facts.members(store)
-            if isinstance(step, AddMember):
-                if any(member.address.rpartition(":")[0] == step.address for member in members):
-                    return True
-                store.add_member(etcd.peer_url(step.address))
-            elif isinstance(step, MoveMember):
-                for member in members:
-                    if member.name == step.host:
-                        store.move_member(member.id, etcd.peer_url(step.address))
-            else:
-                if all(member.id != step.id for member in members):
-                    return True
-                store.remove_member(step.id)
+            change(world.etcd(via))
         except StoreError as e:
-            why = e.message
-            return False
-        return True
+            return f"after {SECONDS:g} s: {e.message}"
+        return ""
 
-    try:
-        wait_until(done, what="", seconds=SECONDS, clock=world.clock, longest=0.5)
-    except DeadlineExceeded as e:
-        e.host, e.message = step.host, f"after {SECONDS:g} s: {why}"
-        e.hint = "run `fab store-status`: all servers have to be alive, except one that is removed"
-        raise
+    hint = "run `fab store-status`: all servers have to be alive, except one that is removed"
+    world.wait_out(problem, SECONDS, hint, longest=0.5)

@@ -120,7 +120,7 @@ class FileStep(HostStep):
     def change(self) -> Change: ...
 
     def run(self, world: World) -> None:
-        world.writers[self.host].do(self.change())
+        world.do(self.host, self.change())
 
 
 @dataclass(frozen=True)
@@ -196,7 +196,7 @@ class WriteSecret(FileStep):
     def set_aside(self) -> tuple[Change, Note] | None:
         if not self.there:
             return None
-        # The secret is copied on the host: it must not get into a note, nor into this process.
+        # The secret is copied on the host: it must not get into an undo record, nor into this process.
         aside = self.path + ASIDE
         return change_script(_COPY_ASIDE, self.path, aside), Note("settle", f"rm -f {shlex.quote(aside)}\n")
 

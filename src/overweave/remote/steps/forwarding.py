@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import dataclass
 
 from overweave.core.command import change_script
@@ -11,7 +10,7 @@ from overweave.remote.facts.namespaces import FOLDER
 from .base import HostStep, no_undo, some
 from .world import World
 
-MEND = """\
+REPAIR = """\
 cd "$1" || exit
 in=$2 device=$3
 [ -e "$in" ] || exit 0
@@ -27,7 +26,7 @@ while IFS= read -r what && IFS= read -r address && IFS= read -r mac && IFS= read
   esac
 done
 """
-"""Writes rows as the engine does (``ip neigh``, ``bridge fdb show`` on 20.10.5). The engine removes those
+"""Writes entries as the engine does (``ip neigh``, ``bridge fdb show`` on 20.10.5). The engine removes those
 that it knows of by itself, and overwrites the others when a container joins (measured)."""
 REMOVE = """\
 in=$1 device=$2 vni=$3
@@ -74,8 +73,8 @@ class Row:
 
 @dataclass(frozen=True)
 class MendRows(HostStep):
-    """Correct the forwarding tables of an overlay on a host, in its ``namespace``: ``write`` the right rows
-    of containers, and delete wrong neighbours (by address) and wrong forwarding rows (by MAC and VTEP)."""
+    """Repair the tables of an overlay on a host, in its ``namespace``: ``write`` the right entries of
+    containers, and delete wrong neighbour entries (by address) and wrong FDB entries (by MAC and VTEP)."""
 
     network: str
     namespace: str
@@ -93,15 +92,18 @@ class MendRows(HostStep):
         return f"on network {self.network}: {'; '.join(parts)}"
 
     def run(self, world: World) -> None:
-        """Mend all rows in one round trip. Does nothing if the namespace is gone.
+        """One round trip, which does nothing if the namespace is gone.
 
-        Each row is four lines of standard input: as arguments, 2,500 rows are more than Linux takes in one
-        argument of ``sh -c`` (128 KiB).
+        Each entry is four lines of standard input: as arguments, 2,500 entries are more than Linux takes in
+        one argument of ``sh -c`` (128 KiB).
         """
-        rows = "".join(f"{word}\n" for row in _words(self) for word in row)
-        world.writers[self.host].do(
-            change_script(MEND, FOLDER, self.namespace, self.device, stdin=rows.encode())
+        entries = (
+            *(f"write\n{entry.address}\n{entry.mac}\n{entry.vtep}\n" for entry in self.write),
+            *(f"neighbour\n{address}\n\n\n" for address in self.drop_neighbours),
+            *(f"forwarding\n\n{mac}\n{vtep}\n" for mac, vtep in self.drop_forwarding),
         )
+        stdin = "".join(entries).encode()
+        world.do(self.host, change_script(REPAIR, FOLDER, self.namespace, self.device, stdin=stdin))
 
     undo = no_undo("nobody wants the fault back")
 
@@ -128,15 +130,6 @@ class RemoveVxlan(HostStep):
         the device, or if that can't be found out."""
         with_namespace = "yes" if self.with_namespace else ""
         words = (self.namespace, self.device, str(self.vni), with_namespace)
-        world.writers[self.host].do(change_script(REMOVE, *words))
+        world.do(self.host, change_script(REMOVE, *words))
 
     undo = no_undo("nobody wants the fault back")
-
-
-def _words(step: MendRows) -> Iterator[tuple[str, str, str, str]]:
-    for row in step.write:
-        yield "write", row.address, row.mac, row.vtep
-    for address in step.drop_neighbours:
-        yield "neighbour", address, "", ""
-    for mac, vtep in step.drop_forwarding:
-        yield "forwarding", "", mac, vtep

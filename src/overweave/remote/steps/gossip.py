@@ -26,14 +26,14 @@ class JoinGossip(BaseStep):
 
 @dataclass(frozen=True)
 class PassGate(BaseStep):
-    """The health gate: hosts whose engines restarted must work again, or their changes are taken back.
+    """The health gate: hosts whose engines restarted must work again, or their changes are rolled back.
 
     - ``nodes``: the name under which each host's engine must be registered in the store
     - ``gossip``: the addresses of all engines that must see each other
     - ``containers``: those that ran on each host before, and must run again
     - ``started``: one of these that does not start is reported, but does not fail the gate
     - ``prove``: test all pairs of these hosts, if the network exists
-    - ``later``: hosts whose changes can still be taken back until the whole plan is done
+    - ``later``: hosts whose changes can still be rolled back until the whole plan is done
     """
 
     hosts: tuple[str, ...]

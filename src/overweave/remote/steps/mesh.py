@@ -8,7 +8,6 @@ from dataclasses import dataclass, field, replace
 
 from overweave.core.command import Result, change_script, query
 from overweave.core.errors import OverweaveError
-from overweave.core.parallel import each
 from overweave.core.render import script
 from overweave.remote.facts.tunnel import (
     FOLDER,
@@ -43,7 +42,7 @@ _NO_SPARE_KEYS = f"rm -f {PRIVATE_KEY}{ASIDE} {PRIVATE_KEY}.next\n"
 
 @dataclass(frozen=True)
 class ConnectTunnel(MeshStep):
-    """Tell every host the public keys and the addresses of the others, and wait until all have answered.
+    """Give every host the public keys and the addresses of the others, and wait until all have answered.
 
     ``entries`` has the other hosts that each one knows, without the keys that are still to be made.
     ``previous`` is the text that says so on each host now. ``relayed``: how the hosts are connected that
@@ -69,7 +68,7 @@ class ConnectTunnel(MeshStep):
             (answer,) = world.writers[host].ask(query("wg", "show", INTERFACE, "public-key"))
             return _public_key(host, answer)
 
-        keys = each(self.entries, ask_for_key, cancel=world.cancel).all()
+        keys = world.each(self.entries, ask_for_key)
         known = {
             host: [replace(entry, key=entry.key or keys[entry.host]) for entry in entries]
             for host, entries in self.entries.items()
@@ -77,10 +76,10 @@ class ConnectTunnel(MeshStep):
 
         def meet(host: str) -> None:
             text = "".join(entry.text() for entry in known[host])
-            world.writers[host].do(change_script('sh "$@"', SCRIPT, "meet", stdin=text.encode()))
+            world.do(host, change_script('sh "$@"', SCRIPT, "meet", stdin=text.encode()))
 
         def call(host: str) -> None:
-            done = world.writers[host].do(change_script('sh "$@"', SCRIPT, "call", str(HANDSHAKE_SECONDS)))
+            done = world.do(host, change_script('sh "$@"', SCRIPT, "call", str(HANDSHAKE_SECONDS)))
             left = set(done.stdout.split())
             if lost := [entry for entry in known[host] if entry.key in left]:
                 ends = ", ".join(f"{entry.host} ({entry.endpoint})" for entry in lost)
@@ -91,8 +90,8 @@ class ConnectTunnel(MeshStep):
                 )
 
         # Whoever is called must know the caller, or it does not answer.
-        each(self.entries, meet, cancel=world.cancel).all()
-        each(self.entries, call, cancel=world.cancel).all()
+        world.each(self.entries, meet)
+        world.each(self.entries, call)
 
     def undo_on(self, host: str) -> tuple[Note, ...]:
         # A new tunnel goes with all that it knows.
@@ -103,7 +102,7 @@ class ConnectTunnel(MeshStep):
 @dataclass(frozen=True)
 class RouteOverlay(MeshStep):
     """Send the packets of some hosts' overlay through the tunnel, or past it. Both ends of a pair change at
-    once, because a kernel may drop what arrives another way than its answer would leave.
+    once, because a kernel may drop what arrives by another path than its answer would take.
 
     ``moving`` are the hosts whose turn it is. ``inside`` has the addresses of those that are in the tunnel
     afterwards, with all their pairs. ``previous`` is what each host that takes part had before the plan.
@@ -124,14 +123,14 @@ class RouteOverlay(MeshStep):
         return Routes(self.ports, tuple(self.inside.values())) if self.inside else Routes()
 
     def __str__(self) -> str:
-        way = "through" if self.moving[0] in self.inside else "past"
-        return f"send the overlay of {some(self.moving)} {way} the tunnel"
+        path = "through" if self.moving[0] in self.inside else "past"
+        return f"send the overlay of {some(self.moving)} {path} the tunnel"
 
     def run(self, world: World) -> None:
         def route(host: str) -> None:
-            world.writers[host].do(change_script(ROUTE, ROUTER, stdin=self.routes_of(host).text().encode()))
+            world.do(host, change_script(ROUTE, ROUTER, stdin=self.routes_of(host).text().encode()))
 
-        each(self.hosts, route, cancel=world.cancel).all()
+        world.each(self.hosts, route)
 
     def undo_on(self, host: str) -> tuple[Note, ...]:
         text = shlex.quote(self.previous[host].text())
@@ -158,20 +157,20 @@ class ReplaceTunnelKeys(MeshStep):
             _replace_key(host, self, world)
 
     def undo_on(self, host: str) -> tuple[Note, ...]:
-        back = _OLD_KEY.format(shlex.quote(self.keys[host])) + write_back({PEERS: self.previous[host]})
-        return Note("last", back + _NO_SPARE_KEYS + RELOAD_TUNNEL), Note("settle", _NO_SPARE_KEYS)
+        restore = _OLD_KEY.format(shlex.quote(self.keys[host])) + write_back({PEERS: self.previous[host]})
+        return Note("last", restore + _NO_SPARE_KEYS + RELOAD_TUNNEL), Note("settle", _NO_SPARE_KEYS)
 
 
 def _replace_key(host: str, step: ReplaceTunnelKeys, world: World) -> None:
     def do(at: str, *words: str) -> Result:
-        return world.writers[at].do(change_script(script("tunnel-key.sh"), FOLDER, *words))
+        return world.do(at, change_script(script("tunnel-key.sh"), FOLDER, *words))
 
     world.progress(host, "a new key for the tunnel")
     old, new = step.keys[host], _public_key(host, do(host, "make"))
     peers = [peer for peer, known in step.previous.items() if old in known]
-    each(peers, lambda peer: do(peer, "expect", old, new), cancel=world.cancel).all()
+    world.each(peers, lambda peer: do(peer, "expect", old, new))
     do(host, "use")
-    each(peers, lambda peer: do(peer, "keep", old, new), cancel=world.cancel).all()
+    world.each(peers, lambda peer: do(peer, "keep", old, new))
 
 
 def _public_key(host: str, answer: Result) -> str:

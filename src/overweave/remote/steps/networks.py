@@ -1,4 +1,4 @@
-"""Steps on networks, and on the endpoints of their containers."""
+"""Steps that create and remove networks."""
 
 from __future__ import annotations
 
@@ -6,37 +6,24 @@ import contextlib
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from ipaddress import IPv4Network
 from typing import Any, ClassVar
 
 from overweave.core.errors import (
     DeadlineExceeded,
     EngineError,
-    Interrupted,
-    OverweaveError,
-    Refused,
-    StoreError,
 )
 from overweave.core.printable import visible
 from overweave.core.protocols import Engine, unless_gone
-from overweave.core.waiting import wait_until
 from overweave.remote.facts.networks import NONE_HERE
-from overweave.remote.facts.store import address_mask
-from overweave.remote.facts.store.records import ENDPOINTS
-from overweave.remote.facts.swarm.migration import kept
 from overweave.remote.undo import Note, call, network_words
 
-from .base import BaseStep, HostStep, no_undo, some
+from .base import BaseStep, HostStep
 from .engine_retry import RETRY_SECONDS, retry
 from .swarm import InitSwarm
 from .world import World
 
 GATEWAY_BRIDGE = "docker_gwbridge"
 """The bridge through which containers of an overlay leave their host. Its options are always the same."""
-MASK_SECONDS = 5.0
-"""How long to try to change a subnet's address mask while engines write to it."""
-NOT_CONNECTED = "is not connected to"
-"""The engine's error if there is nothing to disconnect. Its status is 500, as of an internal error."""
 
 
 @dataclass(frozen=True)
@@ -62,7 +49,7 @@ class CreateNetwork(HostStep):
         if "swarm" in listed:
             # For a moment, an engine still lists its own copy of a network that the swarm has removed.
             with contextlib.suppress(DeadlineExceeded):
-                wait_until(lambda: not scopes(), what="", seconds=RETRY_SECONDS, clock=world.clock)
+                world.wait(lambda: not scopes(), RETRY_SECONDS)
             listed = scopes()
         # A store that was away comes back with its networks.
         if not listed:
@@ -122,232 +109,6 @@ class RemoveNetwork(HostStep):
         return Note("engine", f'sh "${{0%/*}}/take-back" create {shlex.join(network_words(self.former))}\n')
 
 
-@dataclass(frozen=True)
-class ReconnectContainer(HostStep):
-    """Connect a container to a network that it has lost, with the ``settings`` that it had there."""
-
-    container: str
-    network: str
-    settings: Mapping[str, Any] = field(repr=False)
-
-    def __str__(self) -> str:
-        return f"connect {self.container} to {self.network} again"
-
-    def run(self, world: World) -> None:
-        """No error for a container that was removed in the meantime."""
-        engine = world.engine(self.host)
-        if unless_gone(engine.container, self.container) is None:
-            return
-        try:
-            retry(
-                lambda: _connect(engine, self.network, self.container, self.settings),
-                world,
-                also=("not found",),
-            )
-        except EngineError as e:
-            anywhere = {key: value for key, value in self.settings.items() if key != "IPAMConfig"}
-            command = _connect_command(self.network, self.container, anywhere)
-            e.hint = f"if its address is taken by now, {command} on the host gives it another"
-            raise
-
-    undo = no_undo("the same command goes on with the move")
-
-
-@dataclass(frozen=True)
-class LeaveNetwork(HostStep):
-    """Disconnect a container, running or not, for good. ``network`` is an id."""
-
-    container: str
-    network: str
-    network_name: str
-    destructive: ClassVar[bool] = True
-
-    def __str__(self) -> str:
-        return f"disconnect container {self.container} from network {self.network_name}"
-
-    def run(self, world: World) -> None:
-        engine = world.engine(self.host)
-        retry(lambda: _disconnect(engine, self.network, self.container), world)
-
-    undo = no_undo("the next run goes on with the removal")
-
-
-@dataclass(frozen=True)
-class ConnectContainer(HostStep):
-    """Connect a container, running or not, to a network by its name. ``address`` is "" for any."""
-
-    container: str
-    network: str
-    aliases: tuple[str, ...] = ()
-    address: str = ""
-
-    def __str__(self) -> str:
-        at = f" at {self.address}" if self.address else ""
-        known = f" as {', '.join(self.aliases)}" if self.aliases else ""
-        return f"connect container {self.container} to network {self.network}{at}{known}"
-
-    def run(self, world: World) -> None:
-        """An overlay that another engine has just created is known here a moment later. A worker that has
-        just left a swarm's network of that name still sees the old one for a moment."""
-        engine = world.engine(self.host)
-        settings: dict[str, Any] = {"Aliases": list(self.aliases)} if self.aliases else {}
-        if self.address:
-            settings["IPAMConfig"] = {"IPv4Address": self.address}
-        retry(
-            lambda: _connect(engine, self.network, self.container, settings),
-            world,
-            also=("not found",),
-        )
-
-    def undo(self) -> Note:
-        words = shlex.join(("docker", "network", "disconnect", "-f", self.network, self.container))
-        # The container may not have been connected yet.
-        return Note("engine", f"{words} > /dev/null 2>&1\ntrue\n")
-
-
-@dataclass(frozen=True)
-class DisconnectEndpoint(HostStep):
-    """Remove the record of an endpoint that no host has, and release its address.
-
-    ``host`` is any whose engine has no container of that name. ``network`` is an id. ``gone`` is the address
-    of the endpoint's own engine, if that could not be asked and no other engine knows it.
-    """
-
-    endpoint: str
-    name: str
-    network: str
-    network_name: str
-    gone: str = ""
-
-    @property
-    def asks(self) -> str:
-        return f"the host at {self.gone} does not come back" if self.gone else ""
-
-    def __str__(self) -> str:
-        return f"disconnect {self.name} (endpoint {self.endpoint[:10]}) from network {self.network_name}"
-
-    def run(self, world: World) -> None:
-        """The engine first looks for a container of that name, then for one whose id begins with it, and
-        would disconnect that one. Raises `Refused` if it has such a container."""
-        engine = world.engine(self.host)
-        if world.store.get(f"{ENDPOINTS}{self.network}/{self.endpoint}/") is None:
-            return
-        container = unless_gone(engine.container, self.name)
-        if container is not None:
-            label = f"{str(container['Name']).lstrip('/')} ({str(container['Id'])[:12]})"
-            raise Refused(
-                f"endpoint {self.name} of network {self.network_name} can't be disconnected here: the engine "
-                f"takes that name for its container {label}",
-                hint=f"`docker network disconnect -f {self.network_name} {self.name}` on a host that has no "
-                "container of that name, and none whose id begins with it",
-            )
-        unless_gone(engine.disconnect, self.network, self.name)
-
-    undo = no_undo("nobody wants the fault back")
-
-
-@dataclass(frozen=True)
-class HoldAddresses(HostStep):
-    """Mark addresses as taken in the store, so that no other container gets them. ``key`` is the one of the
-    subnet's address mask."""
-
-    key: str
-    subnet: str
-    addresses: tuple[str, ...]
-
-    def __str__(self) -> str:
-        return f"mark {some(self.addresses)} of {self.subnet} as taken in the store"
-
-    def run(self, world: World) -> None:
-        """Engines change the mask, too: it is read again if another one wrote to it in the meantime."""
-
-        def held() -> bool:
-            old = world.store.get(self.key)
-            try:
-                if old is None:
-                    raise ValueError("it is gone")
-                mask = address_mask.parse_mask(old)
-                subnet = IPv4Network(self.subnet)
-                new = address_mask.with_taken(
-                    mask, (address_mask.number_of(a, subnet) for a in self.addresses)
-                )
-            except ValueError as e:
-                raise StoreError(
-                    f"the store can't mark addresses of {self.subnet} as taken: {e}",
-                    hint="run `fab doctor`: containers have these addresses, and others may get them too",
-                ) from e
-            return new == mask or world.store.swap(self.key, old, address_mask.value_of(new))
-
-        wait_until(
-            held, what=f"marking addresses of {self.subnet} as taken", seconds=MASK_SECONDS, clock=world.clock
-        )
-
-    undo = no_undo("nobody wants the fault back")
-
-
-@dataclass(frozen=True)
-class RejoinNetwork(HostStep):
-    """Disconnect a running container and connect it again, with another address. Its connections end.
-
-    ``network`` is an id. ``keep`` reserves its old address, which another container has, too: otherwise the
-    engine would give it out next. ``endpoint`` is the container's present one: if that has changed, somebody
-    else has reconnected the container, and nothing is done.
-    """
-
-    container: str
-    network: str
-    network_name: str
-    keep: HoldAddresses | None = None
-    endpoint: str = ""
-
-    def __str__(self) -> str:
-        return f"reconnect {self.container} to network {self.network_name} with another address"
-
-    def run(self, world: World) -> None:
-        """Disconnect a container and connect it again with the same names and options. One that is already
-        disconnected is only connected.
-
-        Whatever fails, the container is connected again, even after an interruption.
-        """
-        engine = world.engine(self.host)
-        container = unless_gone(engine.container, self.container)
-        if container is None:
-            return
-        networks = container["NetworkSettings"]["Networks"]
-        endpoint = networks.get(self.network_name)
-        if endpoint and self.endpoint and endpoint.get("EndpointID") != self.endpoint:
-            return
-        settings = kept(endpoint or {}, str(container["Id"]))
-
-        def connect() -> None:
-            retry(lambda: _connect(engine, self.network, self.container, settings), world)
-
-        failed: OverweaveError | None = None
-        try:
-            if self.network_name in networks:
-                retry(lambda: _disconnect(engine, self.network, self.container), world)
-            try:
-                if self.keep:
-                    self.keep.run(world)
-            except Interrupted:
-                raise
-            except OverweaveError as e:
-                failed = e
-            connect()
-        except (OverweaveError, KeyboardInterrupt) as e:
-            engine.hang_up()
-            try:
-                with world.cancel.lifted():
-                    connect()
-            except OverweaveError as final:
-                raise _left_disconnected(self, settings, world, e, final) from final
-            raise
-        if failed:
-            raise failed
-
-    undo = no_undo("it connects the container again even if it fails, unless the run is killed")
-
-
 def _pool(config: Mapping[str, Any]) -> str:
     """A subnet, and the part of it that containers get."""
     part = f", containers in {config['IPRange']}" if config.get("IPRange") else ""
@@ -358,7 +119,7 @@ def _leftover_endpoints(engine: Engine, network: str) -> list[str]:
     """Names of the network's endpoints that belong to no container of this engine, and that only our own
     containers can have left.
 
-    While an engine can't reach its store, containers that stop leave their way out behind on the bridge
+    While an engine can't reach its store, containers that stop leave their endpoint on the gateway bridge
     (measured with 20.10.5).
     """
     containers = engine.network(network).get("Containers") or {}
@@ -370,57 +131,3 @@ def _leftover_endpoints(engine: Engine, network: str) -> list[str]:
         str(endpoint.get("Name")) for key, endpoint in containers.items() if str(key).startswith(NONE_HERE)
     ]
     return [name for name in names if name.startswith(("overweave-anchor-", "overweave-probe-"))]
-
-
-def _connect(engine: Engine, network: str, container: str, settings: Mapping[str, Any]) -> None:
-    """No error if the container is connected already: an earlier call that failed, or was cut off, may have
-    done it. Then the engine answers 409 on a network of a swarm, and 403 on any other. It also answers 403 if
-    another container has left an endpoint with this name."""
-    try:
-        engine.connect(network, container, settings)
-    except EngineError as e:
-        if e.status not in (403, 409) or not _is_connected(engine, network, container):
-            raise
-
-
-def _is_connected(engine: Engine, network: str, container: str) -> bool:
-    """Whether a running container has an endpoint on a network."""
-    inspected = unless_gone(engine.container, container)
-    endpoints = (unless_gone(engine.network, network) or {}).get("Containers") or {}
-    return inspected is not None and inspected["Id"] in endpoints
-
-
-def _disconnect(engine: Engine, network: str, container: str) -> None:
-    """No error if the container is not connected, or does not exist."""
-    try:
-        unless_gone(engine.disconnect, network, container)
-    except EngineError as e:
-        if NOT_CONNECTED not in e.message:
-            raise
-
-
-def _connect_command(network: str, container: str, settings: Mapping[str, Any]) -> str:
-    options = [("--alias", alias) for alias in settings.get("Aliases", ())]
-    options += [("--link", link) for link in settings.get("Links", ())]
-    options += [("--driver-opt", f"{key}={value}") for key, value in settings.get("DriverOpts", {}).items()]
-    if address := settings.get("IPAMConfig", {}).get("IPv4Address"):
-        options.append(("--ip", address))
-    words = [str(word) for option in options for word in option]
-    return f"`{shlex.join(['docker', 'network', 'connect', *words, network, container])}`"
-
-
-def _left_disconnected(
-    step: RejoinNetwork,
-    settings: Mapping[str, Any],
-    world: World,
-    cause: BaseException,
-    final: OverweaveError,
-) -> OverweaveError:
-    """The error that says how to connect the container by hand. An interrupted run prints little more than
-    "interrupted", so then it is shown as progress, too."""
-    problem = f"{step.container} is disconnected from {step.network_name}"
-    command = _connect_command(step.network_name, step.container, settings)
-    if isinstance(cause, Interrupted | KeyboardInterrupt):
-        world.progress(step.host, f"{problem}: {command}")
-        return Interrupted(f"interrupted: {problem}", host=step.host, hint=f"run {command} on the host")
-    return OverweaveError(f"{problem}: {final.message}", host=step.host, hint=f"run {command} on the host")

@@ -22,7 +22,7 @@ class PackageStep(HostStep):
     manager: str
     packages: tuple[str, ...]
 
-    def _on_host(self, world: World, listed_in: str = LIST) -> Packages:
+    def _packages(self, world: World, listed_in: str = LIST) -> Packages:
         return Packages(self.manager, world.clock, world.progress, listed_in)
 
 
@@ -32,7 +32,7 @@ class InstallPackages(PackageStep):
         return f"install {' and '.join(self.packages)}"
 
     def run(self, world: World) -> None:
-        self._on_host(world).change(world.writers[self.host], "install", self.packages)
+        self._packages(world).change(world.writers[self.host], "install", self.packages)
 
     def undo(self) -> Note:
         return Note("last", f"{change_script(*command('undo', self.manager, self.packages)).shell()}\n")
@@ -46,7 +46,7 @@ class RemovePackages(PackageStep):
         return f"remove {' and '.join(self.packages)}"
 
     def run(self, world: World) -> None:
-        self._on_host(world).change(world.writers[self.host], "remove")
+        self._packages(world).change(world.writers[self.host], "remove")
 
     undo = no_undo("the next run goes on with the removal")
 
@@ -57,13 +57,13 @@ class InstallPython(InstallPackages):
 
     def run(self, world: World) -> None:
         if why := self._install(world):
-            world.writers[self.host].do(write_file(python.FAILED, f"{why}\n", folder_mode="700"))
+            world.do(self.host, write_file(python.FAILED, f"{why}\n", folder_mode="700"))
             retry = f"install it yourself, or delete {python.FAILED} to have the next deployment try again"
             world.progress(self.host, f"warning: Python could not be installed: {why}; {retry}")
 
     def _install(self, world: World) -> str:
         """Returns why it failed, or ""."""
-        writer, packages = world.writers[self.host], self._on_host(world, python.PACKAGES)
+        writer, packages = world.writers[self.host], self._packages(world, python.PACKAGES)
         # The trial has a time limit, which a mirror that never answers needs.
         if why := packages.why_uninstallable(writer, self.packages):
             return why
@@ -91,4 +91,4 @@ class RemovePython(RemovePackages):
     """Remove the packages that `InstallPython` brought, unless others need them by now."""
 
     def run(self, world: World) -> None:
-        self._on_host(world, python.PACKAGES).change(world.writers[self.host], "remove")
+        self._packages(world, python.PACKAGES).change(world.writers[self.host], "remove")

@@ -18,14 +18,14 @@ class Stage:
     """The steps of one host run in order, and all hosts in parallel. The next stage waits for all of them.
     Only steps on files don't wait for an image that comes directly before them.
 
-    The steps of a ``guarded`` stage are taken back unless their host passes a later `PassGate`.
+    The steps of a ``guarded`` stage are rolled back unless their host passes a later `PassGate`.
     """
 
     title: str
     steps: tuple[Step, ...]
     guarded: bool = False
     in_turns: bool = False
-    """Its steps get in each other's way, so only a few begin at once."""
+    """Its steps slow each other down, so only a few begin at once."""
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,4 @@
-"""The step that tells the store who may use it."""
+"""The step that restricts who may use the store."""
 
 from __future__ import annotations
 
@@ -6,13 +6,11 @@ import contextlib
 from dataclasses import dataclass, field
 
 from overweave.core.errors import StoreError
-from overweave.core.waiting import wait_until
 from overweave.remote.facts.credentials import AGENT_RULES, ENGINE_RULES, Credentials
 
 from .base import HostStep, no_undo
 from .world import World
 
-NAMES = ("overweave-agent", "overweave-engine")
 SECONDS = 20.0
 
 
@@ -38,21 +36,19 @@ def admit(credentials: Credentials, world: World) -> None:
     A leader knows the management token only a moment after its election. Raises `DeadlineExceeded` if that
     takes too long, and `StoreError` if the store refuses.
     """
-    agent, engine = NAMES
 
     def ready() -> bool:
         with contextlib.suppress(StoreError):
             return world.consul().admits(credentials.best)
         return False
 
-    wait_until(
+    world.wait(
         ready,
-        what="the store does not know its management token",
-        seconds=SECONDS,
-        clock=world.clock,
+        SECONDS,
+        "the store does not know its management token",
         hint=f"see `{world.logs}` on its host",
         longest=0.1,
     )
-    world.consul().grant(agent, AGENT_RULES, credentials.agent)
-    world.consul().grant(engine, ENGINE_RULES, credentials.engine)
+    world.consul().grant("overweave-agent", AGENT_RULES, credentials.agent)
+    world.consul().grant("overweave-engine", ENGINE_RULES, credentials.engine)
     world.consul().gossip_with(credentials.gossip)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from overweave.core.errors import StoreError
-from overweave.core.waiting import wait_until
 
 from .base import HostStep, no_undo
 from .world import World
@@ -15,23 +14,14 @@ LEADER_SECONDS = 30.0
 
 @dataclass(frozen=True)
 class AwaitLeader(HostStep):
-    """Wait until the store has a leader."""
-
     def __str__(self) -> str:
         return "wait until the store has elected a leader"
 
     def run(self, world: World) -> None:
         # Asked through this host: another one may see a leader while this one is still reconnecting.
-        wait_until(
-            world.at(self.host).leader,
-            what="the store has elected no leader",
-            seconds=LEADER_SECONDS,
-            clock=world.clock,
-            host=self.host,
-            hint=f"see `{world.logs}` on the host",
-            # All hosts wait for it, 1-2 s, and asking takes 3 ms.
-            longest=0.1,
-        )
+        leader, hint = world.at(self.host).leader, f"see `{world.logs}` on the host"
+        # All hosts wait for it, 1-2 s, and asking takes 3 ms.
+        world.wait(leader, LEADER_SECONDS, "the store has elected no leader", hint, longest=0.1)
 
     undo = no_undo("it changes nothing")
 

@@ -191,7 +191,7 @@ class StartService(HostStep):
         return f"start service {self.unit}"
 
     def run(self, world: World) -> None:
-        world.writers[self.host].do(change_script(START, self.unit))
+        world.do(self.host, change_script(START, self.unit))
 
     def undo(self) -> Note:
         return Note("service", f"systemctl --no-block stop {self.unit}\n")
@@ -210,7 +210,7 @@ class RemoveService(StopsStore):
         return f"remove service {self.unit}, and its data"
 
     def run(self, world: World) -> None:
-        world.writers[self.host].do(change_script(REMOVE, self.unit, self.path, self.data))
+        world.do(self.host, change_script(REMOVE, self.unit, self.path, self.data))
 
     undo = no_undo("the next run goes on with the removal")
 
@@ -232,7 +232,7 @@ class MoveStore(StopsStore):
     def run(self, world: World) -> None:
         # By now the old container or service is stopped and set aside: see `set_aside`.
         script = TO_SERVICE if self.to == SERVICE else TO_CONTAINER
-        world.writers[self.host].do(change_script(script, UNIT, VOLUME, DATA))
+        world.do(self.host, change_script(script, UNIT, VOLUME, DATA))
 
     def undo(self) -> Note:
         if self.to != SERVICE:

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import ClassVar
 
-from overweave.core.errors import DeadlineExceeded, StoreError
-from overweave.core.waiting import wait_until
+from overweave.core.errors import ConnectionProblem, DeadlineExceeded, StoreError
 from overweave.remote.facts.credentials import Credentials
 from overweave.remote.facts.store import consul as store_facts
 from overweave.remote.facts.store.record_keys import COUNTS
@@ -16,72 +15,62 @@ from overweave.remote.facts.store.records import ENDPOINTS, NETWORKS, NODES, OVE
 
 from .base import HostStep, no_undo
 from .store_access import admit
-from .store_keys import KeyWrite
+from .store_keys import LEADER_SECONDS, KeyWrite
 from .world import World
 
-LEADER_SECONDS = 30.0
 ROUNDS = 5
 REGISTERED_SECONDS = 45.0
 """Two heartbeats of the largest fleet: an engine that is not back by then needs a restart."""
 
 
 @dataclass(frozen=True)
-class RestoreStore(HostStep):
-    """Replace all data in the store with a ``snapshot``.
-
-    ``label`` describes the backup. ``engines`` has the name under which each host's engine must be registered
-    after that. ``credentials`` are the present ones: the backup may be older.
-    """
+class Restore(HostStep):
+    """``label`` describes the backup."""
 
     label: str
-    snapshot: bytes = field(repr=False)
-    engines: Mapping[str, str] = field(repr=False)
-    credentials: Credentials | None = field(default=None, repr=False)
     destructive: ClassVar[bool] = True
 
     def __str__(self) -> str:
         return f"replace all data in the store with the backup {self.label}"
-
-    def run(self, world: World) -> None:
-        """Raises `StoreError` if the store refuses the snapshot, and `DeadlineExceeded` if it then elects no
-        leader. An engine that does not come back is only reported: the checkup after this deals with it."""
-        world.consul().restore(self.snapshot)
-        wait_until(
-            lambda: world.consul().leader(),
-            what="the restored store has elected no leader",
-            seconds=LEADER_SECONDS,
-            clock=world.clock,
-            host=self.host,
-            hint=f"see `{world.logs}` on the host",
-        )
-        if self.credentials:
-            admit(self.credentials, world)
-        wait_until(
-            lambda: agents_known(self.host, world),
-            what="the restored store does not know its own agents",
-            seconds=LEADER_SECONDS,
-            clock=world.clock,
-            host=self.host,
-            hint=f"see `{world.logs}` on the host",
-        )
-        # The snapshot may have an engine's key without the engine: only a key with a session counts.
-        _engines_back(self.engines, world, lambda: world.consul().holders(NODES))
 
     undo = no_undo("no single host can roll back the store of the whole fleet")
 
 
 @dataclass(frozen=True)
-class RestoreKeys(HostStep):
+class RestoreStore(Restore):
+    """Replace all data in the store with a ``snapshot``.
+
+    ``engines`` has the name under which each host's engine must be registered
+    after that. ``credentials`` are the present ones: the backup may be older.
+    """
+
+    snapshot: bytes = field(repr=False)
+    engines: Mapping[str, str] = field(repr=False)
+    credentials: Credentials | None = field(default=None, repr=False)
+
+    def run(self, world: World) -> None:
+        """Raises `StoreError` if the store refuses the snapshot, and `DeadlineExceeded` if it then elects no
+        leader. An engine that does not come back is only reported: the checkup after this deals with it."""
+        world.consul().restore(self.snapshot)
+        hint = f"see `{world.logs}` on the host"
+        world.wait(
+            lambda: world.consul().leader(), LEADER_SECONDS, "the restored store has elected no leader", hint
+        )
+        if self.credentials:
+            admit(self.credentials, world)
+        what = "the restored store does not know its own agents"
+        world.wait(lambda: agents_known(self.host, world), LEADER_SECONDS, what, hint)
+        # The snapshot may have an engine's key without the engine: only a key with a session counts.
+        _engines_back(self.engines, world, lambda: world.consul().holders(NODES))
+
+
+@dataclass(frozen=True)
+class RestoreKeys(Restore):
     """Replace all data in a store in etcd with these ``keys``, except for the registrations of engines. Keys
     that have the right value are left alone."""
 
-    label: str
     keys: Mapping[str, bytes] = field(repr=False)
     engines: Mapping[str, str] = field(repr=False)
-    destructive: ClassVar[bool] = True
-
-    def __str__(self) -> str:
-        return f"replace all data in the store with the backup {self.label}"
 
     def run(self, world: World) -> None:
         """Write each key only if its value has not changed since it was read, and repeat that until all are
@@ -91,7 +80,7 @@ class RestoreKeys(HostStep):
             present = {k: v for k, v in world.store.tree(ROOT).items() if not k.startswith(NODES)}
             if present == self.keys:
                 break
-            changed = [write for write in to_write(present, self.keys) if not _written(write, world)]
+            changed = [w for w in to_write(present, self.keys) if not world.store.swap(w.key, w.old, w.new)]
             if changed:
                 world.progress(self.host, f"{len(changed)} keys have changed in the meantime: try again")
         else:
@@ -101,8 +90,6 @@ class RestoreKeys(HostStep):
                 hint="run the same command again while no containers start or stop",
             )
         _engines_back(self.engines, world, lambda: world.store.tree(NODES))
-
-    undo = no_undo("no single host can roll back the store of the whole fleet")
 
 
 def to_write(present: Mapping[str, bytes], wanted: Mapping[str, bytes]) -> list[KeyWrite]:
@@ -124,10 +111,6 @@ def _rank(key: str) -> tuple[int, str]:
     return next((n for n, prefix in enumerate(order, 1) if key.startswith(prefix)), 0), key
 
 
-def _written(write: KeyWrite, world: World) -> bool:
-    return world.store.swap(write.key, write.old, write.new)
-
-
 def agents_known(host: str, world: World) -> bool:
     """Register agents again that the store knows under an old id, as happens when a server was replaced. The
     progress is shown for ``host``. Returns False if the store does not answer."""
@@ -140,19 +123,25 @@ def agents_known(host: str, world: World) -> bool:
     return False
 
 
-def _engines_back(
-    engines: Mapping[str, str], world: World, registered: Callable[[], Mapping[str, object]]
-) -> None:
+def _engines_back(engines: Mapping[str, str], world: World, read: Callable[[], Collection[str]]) -> None:
+    for host in await_registered(engines, read, world, REGISTERED_SECONDS):
+        world.progress(host, f"warning: the engine is not registered after {REGISTERED_SECONDS:g} s")
+
+
+def await_registered(
+    engines: Mapping[str, str], read: Callable[[], Collection[str]], world: World, seconds: float
+) -> list[str]:
+    """Wait until ``read`` lists the key of each host's engine. Returns the hosts that are still missing."""
     missing = list(engines)
 
-    def back() -> bool:
-        with contextlib.suppress(StoreError):
-            held = registered()
-            missing[:] = [host for host, node in engines.items() if f"{NODES}{node}" not in held]
+    def complete() -> bool:
+        # A store that has just restarted may not answer yet.
+        with contextlib.suppress(StoreError, ConnectionProblem):
+            keys = read()
+            missing[:] = [host for host, node in engines.items() if f"{NODES}{node}" not in keys]
         return not missing
 
-    try:
-        wait_until(back, what="", seconds=REGISTERED_SECONDS, clock=world.clock)
-    except DeadlineExceeded:
-        for host in missing:
-            world.progress(host, f"warning: the engine is not registered after {REGISTERED_SECONDS:g} s")
+    with contextlib.suppress(DeadlineExceeded):
+        # All hosts wait for it, and asking takes 3 ms.
+        world.wait(complete, seconds, longest=0.2)
+    return missing

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import ClassVar
 
@@ -11,14 +11,13 @@ from overweave.core.errors import DeadlineExceeded, EngineError
 from overweave.core.ip import with_port
 from overweave.core.model import MANAGER_PORT, MTU_OPTION
 from overweave.core.printable import one_line
-from overweave.core.protocols import unless_gone
-from overweave.core.waiting import wait_until
+from overweave.core.protocols import Engine, unless_gone
 from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.facts.swarm.records import INGRESS
 from overweave.remote.undo import Note, call
 
 from .base import HostStep, no_undo, some
-from .engine_retry import retry
+from .engine_retry import retry, wait_despite
 from .world import World
 
 SECONDS = 30.0
@@ -63,9 +62,9 @@ class ResizeIngress(HostStep):
             return any(network["Name"] == INGRESS for network in engine.networks())
 
         # Both happen in the background.
-        wait_until(is_there, what="ingress network", seconds=SECONDS, clock=world.clock)
+        world.wait(is_there, SECONDS, "ingress network")
         retry(lambda: unless_gone(engine.remove_network, INGRESS), world)
-        wait_until(lambda: not is_there(), what="end of ingress network", seconds=SECONDS, clock=world.clock)
+        world.wait(lambda: not is_there(), SECONDS, "end of ingress network")
         spec = {
             "Name": INGRESS,
             "Driver": "overlay",
@@ -99,7 +98,7 @@ class JoinSwarm(HostStep):
     def run(self, world: World) -> None:
         engine = world.engine(self.host)
         token = world.engine(self.via).join_token(manager=self.manager)
-        late: list[EngineError] = []
+        late: EngineError | None = None
         try:
             engine.join_swarm(
                 self.address,
@@ -112,17 +111,16 @@ class JoinSwarm(HostStep):
         except EngineError as e:
             if e.status != 503 or "background" not in e.message:
                 raise
-            late.append(e)
+            late = e
         try:
-            wait_until(
+            world.wait(
                 lambda: swarm.member(engine).active,
-                what="the engine has not joined the swarm",
-                seconds=SECONDS,
-                clock=world.clock,
+                SECONDS,
+                "the engine has not joined the swarm",
                 hint=f"see `journalctl -u docker` on the host: can it reach TCP {self.port} of a manager?",
             )
         except DeadlineExceeded as e:
-            raise late[0] if late else e from None
+            raise late or e from None
 
     def undo(self) -> Note:
         return Note("engine", call("leave", "wait"))
@@ -150,38 +148,18 @@ class ChangeRole(HostStep):
         promoted does not answer for a moment ("Manager is being prepared", measured)."""
         engine = world.engine(self.host)
         role = "manager" if self.manager else "worker"
-        late: list[EngineError] = []
 
         def changed() -> bool:
-            try:
-                node = swarm.gather_nodes(engine).nodes.get(self.node)
-            except EngineError as e:
-                if e.status != 503:
-                    raise
-                late[:] = [e]
-                return False
-            late.clear()
+            node = swarm.gather_nodes(engine).nodes.get(self.node)
             if node is None:
                 return True
             if node.role == role:
                 return bool(node.manager) == self.manager
-            try:
-                engine.change_node(node.id, node.version, {**node.spec, "Role": role})
-            except EngineError as e:
-                if "out of sequence" not in e.message:
-                    raise
+            unless_outdated(lambda: engine.change_node(node.id, node.version, {**node.spec, "Role": role}))
             return False
 
-        try:
-            wait_until(
-                changed,
-                what=f"{self.name} is not a {role} yet",
-                seconds=SECONDS,
-                clock=world.clock,
-                hint="see `docker node ls` on a manager",
-            )
-        except DeadlineExceeded as e:
-            raise late[0] if late else e from None
+        what, hint = f"{self.name} is not a {role} yet", "see `docker node ls` on a manager"
+        wait_despite(lambda e: e.status == 503, changed, world, SECONDS, what, hint)
 
     undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
 
@@ -221,23 +199,12 @@ class LeaveSwarm(HostStep):
         """A busy engine answers "context deadline exceeded", goes on stopping its part of the swarm in the
         background, and is out after another call (moby#35337). If it is out already, the call does
         nothing."""
-        engine = world.engine(self.host)
-        late: list[EngineError] = []
 
-        def left() -> bool:
-            try:
-                engine.leave_swarm()
-            except EngineError as e:
-                if "deadline exceeded" not in e.message:
-                    raise
-                late[:] = [e]
-                return False
+        def leave() -> bool:
+            world.engine(self.host).leave_swarm()
             return True
 
-        try:
-            wait_until(left, what="", seconds=LEAVE_SECONDS, clock=world.clock, interval=1.0)
-        except DeadlineExceeded:
-            raise late[0] from None
+        wait_despite(lambda e: "deadline exceeded" in e.message, leave, world, LEAVE_SECONDS, interval=1.0)
 
     undo = no_undo("the next run goes on with the removal")
 
@@ -282,20 +249,35 @@ class TakeOverSwarm(HostStep):
         engine.take_over_swarm(self.address, port=self.port, data_path=self.data_path)
 
         def leads() -> bool:
-            try:
-                return any(node.leader and node.ready for node in swarm.gather_nodes(engine).nodes.values())
-            except EngineError as e:
-                if e.status not in (500, 503):
-                    raise
-                return False
+            facts = gather_if_led(engine)
+            return facts is not None and any(node.leader and node.ready for node in facts.nodes.values())
 
-        wait_until(
+        world.wait(
             leads,
-            what="the engine has not become the leader of its swarm",
-            seconds=SECONDS,
-            clock=world.clock,
-            host=self.host,
+            SECONDS,
+            "the engine has not become the leader of its swarm",
             hint="see `journalctl -u docker` on the host, then run the same command again to go on",
         )
 
     undo = no_undo("a host that went back alone would split the quorum")
+
+
+def gather_if_led(engine: Engine) -> swarm.SwarmFacts | None:
+    """None while the managers elect a leader."""
+    try:
+        return swarm.gather_nodes(engine)
+    except EngineError as e:
+        if e.status not in (500, 503):
+            raise
+        return None
+
+
+def unless_outdated(update: Callable[[], object]) -> bool:
+    """False if the swarm refuses an update because somebody else has changed the object since it was read."""
+    try:
+        update()
+    except EngineError as e:
+        if "out of sequence" not in e.message:
+            raise
+        return False
+    return True

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 
 from overweave.core.command import Secret, change_script
-from overweave.core.errors import DeadlineExceeded, EngineError
+from overweave.core.errors import EngineError
 from overweave.core.protocols import Engine, Json
-from overweave.core.waiting import wait_until
 from overweave.remote.facts import boot_unit
 from overweave.remote.facts.swarm import nodes as swarm
-from overweave.remote.facts.swarm.nodes import Cluster, Node, SwarmFacts
+from overweave.remote.facts.swarm.nodes import Cluster, SwarmFacts
 
 from .base import HostStep, no_undo, some
+from .swarm import SECONDS, gather_if_led, unless_outdated
 from .world import World
 
-SECONDS = 30.0
 FINISH = """\
 if systemctl --quiet is-enabled "$1" 2> /dev/null; then systemctl --no-block restart "$1"; fi
 """
-AUTHORITY_SECONDS = 120.0
+CA_SECONDS = 120.0
 """Managers renew the certificates of 30 nodes at a time, and check every 3 s (swarmkit)."""
 
 
@@ -38,41 +38,33 @@ class RenewAuthority(HostStep):
         engine = world.engine(self.host)
         before = swarm.gather_nodes(engine)
         if not before.cluster.rotating:
-            before = _change(engine, _with_new_authority, world)
+            before = _change(engine, _with_new_ca, world)
         reported = len(before.nodes) + 1
-        behind: list[Node] = []
+        late = f"not all nodes have a certificate of the new CA after {CA_SECONDS:g} s"
+        names = ""
 
-        def renewed() -> bool:
-            nonlocal reported
-            try:
-                facts = swarm.gather_nodes(engine)
-            except EngineError as e:
-                # Managers may elect another leader while they take their new certificates.
-                if e.status not in (500, 503):
-                    raise
-                return False
-            cluster = facts.cluster
-            behind[:] = [node for node in facts.nodes.values() if node.authority == before.cluster.authority]
-            if len(behind) < reported:
-                reported = len(behind)
+        def problem() -> str:
+            nonlocal reported, names
+            # Managers may elect another leader while they take their new certificates.
+            if (facts := gather_if_led(engine)) is None:
+                return late + names
+            nodes, cluster = facts.nodes.values(), facts.cluster
+            old = [node.name for node in nodes if node.authority == before.cluster.authority]
+            names = f": {some(old)}" if old else ""
+            if len(old) < reported:
+                reported = len(old)
                 world.progress(
-                    self.host,
-                    f"{len(facts.nodes) - reported} of {len(facts.nodes)} nodes have their new certificate",
+                    self.host, f"{len(nodes) - reported} of {len(nodes)} nodes have their new certificate"
                 )
-            return not cluster.rotating and all(
-                node.authority == cluster.authority for node in facts.nodes.values()
-            )
+            renewed = not cluster.rotating and all(node.authority == cluster.authority for node in nodes)
+            return "" if renewed else late + names
 
-        try:
-            wait_until(renewed, what="", seconds=AUTHORITY_SECONDS, clock=world.clock)
-        except DeadlineExceeded:
-            raise DeadlineExceeded(
-                f"not all nodes have a certificate of the new CA after {AUTHORITY_SECONDS:g} s"
-                + (f": {some(node.name for node in behind)}" if behind else ""),
-                host=self.host,
-                hint="the swarm goes on by itself when they answer, and the same command waits for it again; "
-                "remove nodes that are gone for good with `docker node rm` on a manager",
-            ) from None
+        world.wait_out(
+            problem,
+            CA_SECONDS,
+            hint="the swarm goes on by itself when they answer, and the same command waits for it again; "
+            "remove nodes that are gone for good with `docker node rm` on a manager",
+        )
 
     undo = no_undo("the former secret is no longer trusted")
 
@@ -140,17 +132,15 @@ class UnlockSwarm(HostStep):
         except EngineError as e:
             e.hint = "the key may have been renewed: `fab swarm-unlock-key` reads it from an unlocked manager"
             raise
-        wait_until(
+        world.wait(
             lambda: swarm.member(engine).active,
-            what="the engine has not rejoined its swarm",
-            seconds=SECONDS,
-            clock=world.clock,
-            host=self.host,
+            SECONDS,
+            "the engine has not rejoined its swarm",
             hint="see `journalctl -u docker` on the host: can it reach TCP 2377 of another manager?",
         )
         # By now Docker has given up starting its containers on the swarm's networks, and our unit may
         # have, too.
-        world.writers[self.host].do(change_script(FINISH, boot_unit.UNIT))
+        world.do(self.host, change_script(FINISH, boot_unit.UNIT))
 
     undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
 
@@ -161,35 +151,20 @@ def _with_autolock(cluster: Cluster, *, on: bool) -> Mapping[str, Json]:
 
 
 def _change(
-    engine: Engine,
-    new_spec: Callable[[Cluster], Mapping[str, Json]],
-    world: World,
-    *,
-    join_tokens: bool = False,
-    unlock_key: bool = False,
+    engine: Engine, new_spec: Callable[[Cluster], Mapping[str, Json]], world: World, **renew: bool
 ) -> SwarmFacts:
     """Change the swarm's specification. It is read again if somebody else changes it in the meantime. Returns
     the facts from before the change."""
 
     def changed() -> SwarmFacts | None:
         facts = swarm.gather_nodes(engine)
-        cluster = facts.cluster
-        try:
-            engine.change_cluster(
-                cluster.version, new_spec(cluster), join_tokens=join_tokens, unlock_key=unlock_key
-            )
-        except EngineError as e:
-            if "out of sequence" not in e.message:
-                raise
-            return None
-        return facts
+        update = partial(engine.change_cluster, facts.cluster.version, new_spec(facts.cluster), **renew)
+        return facts if unless_outdated(update) else None
 
-    return wait_until(
-        changed, what="somebody else keeps changing the swarm", seconds=SECONDS, clock=world.clock
-    )
+    return world.wait(changed, SECONDS, "somebody else keeps changing the swarm")
 
 
-def _with_new_authority(cluster: Cluster) -> Mapping[str, Json]:
+def _with_new_ca(cluster: Cluster) -> Mapping[str, Json]:
     """As `docker swarm ca --rotate` does it: a higher number, and no certificate."""
     now = cluster.spec.get("CAConfig") or {}
     kept = {key: value for key, value in now.items() if key not in ("SigningCACert", "SigningCAKey")}

@@ -20,7 +20,7 @@ exit 1
 @dataclass(frozen=True)
 class TuneLink(InstallUnit):
     """Install a unit that runs ``command``, and start it. When it stops, it restores the former settings, so
-    whatever removes a unit also takes this step back."""
+    whatever removes a unit also rolls this step back."""
 
     command: str = ""
 
@@ -29,4 +29,4 @@ class TuneLink(InstallUnit):
 
     def run(self, world: World) -> None:
         super().run(world)
-        world.writers[self.host].do(change_script(START, self.unit))
+        world.do(self.host, change_script(START, self.unit))

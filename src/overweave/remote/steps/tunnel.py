@@ -59,9 +59,7 @@ class InstallTunnel(HostStep):
 
     def run(self, world: World) -> None:
         words = (word for file in self.files.items() for word in file)
-        world.writers[self.host].do(
-            change_script(ENABLE_UNIT + TRY_GUARD + START + ENABLE_GUARD, UNIT, *words)
-        )
+        world.do(self.host, change_script(ENABLE_UNIT + TRY_GUARD + START + ENABLE_GUARD, UNIT, *words))
 
     def undo(self) -> Note:
         if not self.previous:
@@ -81,7 +79,7 @@ class RemoveTunnel(HostStep):
         return "remove the encrypted tunnel"
 
     def run(self, world: World) -> None:
-        world.writers[self.host].do(change_script(script("tunnel-remove.sh"), UNIT, FOLDER))
+        world.do(self.host, change_script(script("tunnel-remove.sh"), UNIT, FOLDER))
 
     undo = no_undo("the next run goes on with the removal")
 
@@ -99,7 +97,7 @@ class ClosePorts(HostStep):
         return f"accept {some(tuple(port.replace('/', ' ') for port in self.ports))} only from the tunnel"
 
     def run(self, world: World) -> None:
-        world.writers[self.host].do(change_script(CLOSE, CLOSED, GUARD, *self.ports))
+        world.do(self.host, change_script(CLOSE, CLOSED, GUARD, *self.ports))
 
     def undo(self) -> Note:
         if self.previous:

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import cast
+from typing import TypeVar, cast
 
-from overweave.core.errors import OverweaveError
+from overweave.core.command import Change, Result
+from overweave.core.errors import DeadlineExceeded, OverweaveError
 from overweave.core.model import Store
-from overweave.core.parallel import Cancel
+from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import Clock, Engine, Progress, Recorder, Writer, unrecorded
 from overweave.core.store_protocols import ClusterStore, EtcdStore, KeyValue
+from overweave.core.waiting import wait_until
 from overweave.remote.audit import Audit, Silent
+
+K = TypeVar("K")
+V = TypeVar("V")
 
 
 @dataclass
@@ -19,7 +24,7 @@ class World:
     """The hosts, the store and the clock of a run.
 
     - ``store`` reaches the store through any host that runs it, ``agent`` through a given one. Without
-      ``agent``, ``store`` is the only way. A plan whose steps need Consul or etcd comes with such a store.
+      ``agent``, ``store`` is the only path. A plan whose steps need Consul or etcd comes with such a store.
     - ``lock`` raises if this run has lost the lock of a host.
     - ``prove`` tests the pairs of some hosts, and raises if one fails.
     - ``logs`` is the command that shows the store's log on a host.
@@ -39,6 +44,32 @@ class World:
     logs: str = Store().logs
     unstarted: list[OverweaveError] = field(default_factory=list)
     record: Recorder = unrecorded
+
+    def do(self, host: str, change: Change) -> Result:
+        return self.writers[host].do(change)
+
+    def each(self, items: Iterable[K], work: Callable[[K], V]) -> dict[K, V]:
+        """Work in parallel. Raises the errors of all that failed, when the others have finished."""
+        return each(items, work, cancel=self.cancel).all()
+
+    def wait(
+        self, condition: Callable[[], V | None], seconds: float, what: str = "", hint: str = "", **pace: float
+    ) -> V:
+        """As `wait_until`, whose ``interval`` and ``longest`` are the ``pace``."""
+        return wait_until(condition, what=what, seconds=seconds, clock=self.clock, host="", hint=hint, **pace)
+
+    def wait_out(self, problem: Callable[[], str], seconds: float, hint: str, **pace: float) -> None:
+        """Wait until ``problem`` returns "". Raises `DeadlineExceeded` with its last text."""
+        last = ""
+
+        def solved() -> bool:
+            nonlocal last
+            return not (last := problem())
+
+        try:
+            self.wait(solved, seconds, "", "", **pace)
+        except DeadlineExceeded as e:
+            raise DeadlineExceeded(last or e.message, hint=hint) from e
 
     def engine(self, host: str) -> Engine:
         return self.writers[host].engine

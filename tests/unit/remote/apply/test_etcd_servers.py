@@ -69,6 +69,6 @@ def test_what_it_says_is_told_where_it_never_does():
     with pytest.raises(DeadlineExceeded) as caught:
         change(ADD, List(refuses=1000))
     assert str(caught.value) == (
-        "host1: after 30 s: etcd on host1: status 500: Internal Server Error\n"
+        "after 30 s: etcd on host1: status 500: Internal Server Error\n"
         "  -> run `fab store-status`: all servers have to be alive, except one that is removed"
     )

@@ -26,10 +26,10 @@ from overweave.core.errors import (
 from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel, each
 from overweave.lab.waiting import wait_for
-from overweave.remote.apply.gossip import view
 from overweave.remote.clients.consul import ConsulHttp
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.clients.etcd import EtcdHttp
+from overweave.remote.gossip.exchange import view
 from overweave.remote.ssh import connect
 from overweave.remote.ssh.errors import NOT_ACCEPTED
 from overweave.remote.ssh.host import SshHost

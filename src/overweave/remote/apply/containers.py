@@ -8,7 +8,6 @@ from collections.abc import Collection, Iterable, Iterator
 from overweave.core.command import change_script
 from overweave.core.errors import DeadlineExceeded, EngineError, FleetError, OverweaveError
 from overweave.core.protocols import Json, Progress, Writer, unless_gone
-from overweave.core.waiting import wait_until
 from overweave.remote.facts.engine import NOBODYS
 
 from .world import Ran, World
@@ -47,17 +46,17 @@ def start_again(host: str, ran: Iterable[Ran], world: World) -> dict[str, str]:
     left = dict.fromkeys(ran, "")
 
     def all_run() -> bool:
-        for outcome, why in tuple(left.items()):
+        for container, why in tuple(left.items()):
             try:
-                _start(outcome, host, world, again=bool(why))
-                del left[outcome]
+                _start(container, host, world, again=bool(why))
+                del left[container]
             except EngineError as e:
-                left[outcome] = e.message.removeprefix(f"starting container {outcome.name}: ")
+                left[container] = e.message.removeprefix(f"starting container {container.name}: ")
         return not left
 
     with contextlib.suppress(DeadlineExceeded):
-        wait_until(all_run, what="", seconds=SECONDS, clock=world.clock, interval=0.2)
-    return {outcome.name: why for outcome, why in left.items()}
+        world.wait(all_run, SECONDS, interval=0.2)
+    return {container.name: why for container, why in left.items()}
 
 
 def _start(ran: Ran, host: str, world: World, *, again: bool) -> None:

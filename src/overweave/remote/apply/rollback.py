@@ -1,4 +1,4 @@
-"""Writes the notes of `undo` on the hosts, and later has them carried out or forgotten."""
+"""Writes undo records on the hosts, and later commits the changes or rolls them back."""
 
 from __future__ import annotations
 
@@ -16,51 +16,50 @@ from overweave.remote.steps.base import HostStep, MeshStep
 from .world import Done, World
 
 
-def note(step: HostStep, world: World, done: Done) -> None:
-    """Note on the hosts how to take a step back, and set aside what it replaces."""
+def record_undo(step: HostStep, world: World, done: Done) -> None:
+    """Record on the hosts how to roll a step back, and set aside what it replaces."""
     if elsewhere := step.undo_elsewhere():
-        other, other_note = elsewhere
+        other, its_record = elsewhere
         world.lock(other)
-        done.unsettled.add(other)
-        world.writers[other].do(undo.write_down(other_note))
-    for change in noting(step, done):
-        world.writers[step.host].do(change)
+        done.uncommitted.add(other)
+        world.do(other, undo.write_down(its_record))
+    for change in undo_commands(step, done):
+        world.do(step.host, change)
 
 
-def noting(step: HostStep, done: Done) -> list[Change]:
-    """The commands of `note` on the step's own host, which is unsettled from now on."""
+def undo_commands(step: HostStep, done: Done) -> list[Change]:
+    """The commands of `record_undo` on the step's own host, which is uncommitted from now on."""
     changes = []
-    if (way_back := step.undo()) and not any(map(step.undone_by, done.steps)):
-        done.unsettled.add(step.host)
-        changes.append(undo.write_down(way_back))
+    if (record := step.undo()) and not any(map(step.undone_by, done.steps)):
+        done.uncommitted.add(step.host)
+        changes.append(undo.write_down(record))
     if aside := step.set_aside():
         put_aside, remove_later = aside
         changes += [undo.write_down(remove_later), put_aside]
     return changes
 
 
-def note_on_all(step: MeshStep, world: World, done: Done) -> None:
-    """As `note`, on every host that the step changes."""
+def record_undo_on_all(step: MeshStep, world: World, done: Done) -> None:
+    """As `record_undo`, on every host that the step changes."""
 
-    def note_on(host: str) -> None:
+    def record_on(host: str) -> None:
         for one in step.undo_on(host):
-            done.unsettled.add(host)
-            world.writers[host].do(undo.write_down(one))
+            done.uncommitted.add(host)
+            world.do(host, undo.write_down(one))
 
-    each(step.hosts, note_on, cancel=world.cancel).all()
+    world.each(step.hosts, record_on)
 
 
-def settle(hosts: list[str], world: World, done: Done) -> None:
+def commit(hosts: list[str], world: World, done: Done) -> None:
     """Make the changes of these hosts permanent."""
 
     def forget(host: str) -> None:
-        # Without the lock, these notes may be another run's.
+        # Without the lock, these records may be another run's.
         world.lock(host)
-        world.writers[host].do(undo.forget())
+        world.do(host, undo.forget())
 
     outcome = each(hosts, forget, cancel=world.cancel)
-    for host in outcome.values:
-        done.unsettled.discard(host)
+    done.uncommitted -= outcome.values.keys()
     outcome.all()
 
 
@@ -78,9 +77,9 @@ def _describe(host: str, found: Iterable[Cause]) -> list[str]:
     return [line for cause in found for line in (f"cause on {host}: {cause.text}", f"  -> {cause.remedy}")]
 
 
-def take_back(error: OverweaveError, world: World, done: Done) -> None:
-    """Take back the changes of all unsettled hosts. The error gets the causes, and the state of the hosts."""
-    hosts = [host for host in world.writers if host in done.unsettled]
+def roll_back(error: OverweaveError, world: World, done: Done) -> None:
+    """Roll back the changes of all uncommitted hosts. The error gets the causes and their state."""
+    hosts = [host for host in world.writers if host in done.uncommitted]
     if not hosts:
         for problem in error.failures if isinstance(error, FleetError) else (error,):
             error.also += _describe(problem.host, causes(problem.message)[:2]) if problem.host else []
@@ -91,8 +90,7 @@ def take_back(error: OverweaveError, world: World, done: Done) -> None:
         started = world.clock.monotonic()
         writer = world.writers[host]
         try:
-            # A host that this run has lost takes its changes back by itself, and may be locked by another
-            # run.
+            # A host that this run has lost rolls back by itself, and may be locked by another run.
             world.lock(host)
             writer.do(undo.take_back())
         except OverweaveError as e:
@@ -111,8 +109,7 @@ def take_back(error: OverweaveError, world: World, done: Done) -> None:
     for host, e in outcome.errors.items():
         error.also.append(
             f"{host} is out of reach: it rolls back its changes by itself when it notices that this "
-            "connection "
-            "is gone, or at its next boot"
+            "connection is gone, or at its next boot"
             if isinstance(e, ConnectionProblem)
             else f"NOT rolled back: {e}"
         )
