@@ -7,6 +7,7 @@ import subprocess
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
+from tests import oldest_python
 from tests.lab.bed import SLOT
 
 from overweave.core.command import Result
@@ -27,7 +28,7 @@ class Space:
 
     name: str
     address: str
-    path: str = "/usr/sbin:/usr/bin:/sbin:/bin"
+    path: str = f"/usr/sbin:/usr/bin:/sbin:/bin:{oldest_python.FOLDER}"
     processes: list[subprocess.Popen] = field(default_factory=list)
 
     @property

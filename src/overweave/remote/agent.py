@@ -20,12 +20,14 @@ TICK, SEND_SECONDS = 0.25, 10.0
 NO_PYTHON = "the host has no Python 3.8 or later"
 FIND_PYTHON = """\
 for python in python3.8 python3.9 python3.10 python3.11 python3.12 python3.13 python3.14 python3 ""; do
-    command -v "$python" >/dev/null && break
+    command -v "$python" >/dev/null || continue
+    case $python:$PATH in
+    python3:* | */shims*) "$python" -I -S -c 'import sys; sys.exit(sys.hexversion < 0x3080000)' 2>/dev/null ;;
+    esac && break
 done
-[ "$python" != python3 ] || python3 -I -S -c 'import sys; sys.exit(sys.hexversion < 0x3080000)' || python=
 """
 """Shell that sets ``$python``, to nothing if the host has none. A name with a version saves a process, and
-on RHEL 8 ``python3`` is too old."""
+on RHEL 8 ``python3`` is too old. pyenv and asdf have shims for versions that they refuse to run."""
 START = f"""\
 {FIND_PYTHON}[ "$python" ] || {{ echo "$5 missing python"; exec cat >/dev/null; }}
 ns=$1 && shift

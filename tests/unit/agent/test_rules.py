@@ -1,12 +1,12 @@
-"""The agent needs nothing but Python 3.8. OVERWEAVE_OLDEST_PYTHON names an interpreter to try it on."""
+"""The agent needs nothing but Python 3.8."""
 
 import ast
-import os
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from tests.oldest_python import PYTHON
 
 from overweave import agent
 from overweave.remote.agent import bundle
@@ -15,7 +15,6 @@ MODULES = {path.stem: ast.parse(path.read_text()) for path in Path(agent.__file_
 PROGRAMS = sorted(
     name for name in MODULES if any(getattr(n, "name", "") == "main" for n in MODULES[name].body)
 )
-PYTHON = os.environ.get("OVERWEAVE_OLDEST_PYTHON") or sys.executable
 
 
 @pytest.mark.parametrize("name", sorted(MODULES))

@@ -8,7 +8,6 @@ import json
 import os
 import socket
 import subprocess
-import sys
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from ipaddress import IPv4Address
@@ -16,6 +15,7 @@ from ipaddress import IPv4Address
 import msgpack
 import pytest
 from tests.contract.gossip import GossipStream, Memberlist
+from tests.oldest_python import PYTHON
 
 from overweave.agent.memberlist import Member
 from overweave.core.command import Result
@@ -142,7 +142,7 @@ def gossip(tmp_path, *arguments, action="merge", containers="", store=""):
     program = tmp_path / "boot-gossip.py"
     program.write_text(WANTED[GOSSIP])
     ran = subprocess.run(
-        [sys.executable, "-I", "-S", program, action, store, "", *arguments],
+        [PYTHON, "-I", "-S", program, action, store, "", *arguments],
         capture_output=True,
         text=True,
         timeout=30,
@@ -415,6 +415,7 @@ esac
 """
 AGENT = """\
 #!/bin/sh
+[ "$3" != -c ] || exit 0
 shift 3
 case $1 in
 list) cat "$ENGINE/peers" 2> /dev/null ;;

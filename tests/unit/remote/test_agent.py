@@ -133,7 +133,18 @@ def test_a_host_without_python_says_so(tmp_path):
     ids=["none", "current", "too old", "too old, and a later one"],
 )
 def test_the_python_that_a_host_uses(tmp_path, programs, found):
+    assert python_among(programs, tmp_path / "bin") == found
+
+
+def test_a_shim_that_does_not_run_is_skipped(tmp_path):
+    assert (
+        python_among({"python3.8": "/bin/false", "python3": sys.executable}, tmp_path / "shims") == "python3"
+    )
+
+
+def python_among(programs, folder):
+    folder.mkdir()
     for name, target in programs.items():
-        (tmp_path / name).symlink_to(target)
+        (folder / name).symlink_to(target)
     words = ("/bin/sh", "-c", f'{FIND_PYTHON}printf %s "$python"')
-    assert subprocess.check_output(words, env={"PATH": str(tmp_path)}, text=True) == found
+    return subprocess.check_output(words, env={"PATH": str(folder)}, text=True)
