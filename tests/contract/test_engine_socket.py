@@ -14,10 +14,9 @@ from overweave.core.parallel import Cancel
 from overweave.lab.recipe import SUDO_PASSWORD
 from overweave.lab.waiting import wait_for
 from overweave.remote.clients.engine import EngineApi
-from overweave.remote.ssh.docker_socket import SOCKET
 from overweave.remote.ssh.host import SshHost
 from overweave.remote.ssh.jump_hosts import JumpHosts
-from overweave.remote.ssh.relays import PERL
+from overweave.remote.ssh.relays import PERL, SOCKET
 
 pytestmark = pytest.mark.lab
 

@@ -9,7 +9,7 @@ import pytest
 from tests.lab.bed import as_made
 from tests.lab.marks import on_current
 
-from overweave.remote.ssh.docker_socket import SOCKET
+from overweave.remote.ssh.relays import SOCKET
 
 pytestmark = pytest.mark.lab
 

@@ -193,7 +193,7 @@ class Silent(Audit):
 def line(time: datetime, run: Run, kind: str, fields: Mapping[str, Any]) -> str:
     """One line of the log in ASCII, without its line break. With it the line has at most `LINE_LIMIT` bytes.
 
-    The host replaces `FROM` by the address that the run came from. It stands before any other text.
+    The host replaces `FROM` by the address that the run came from. It comes before any other text.
     """
     of_run = {
         "who": run.who,

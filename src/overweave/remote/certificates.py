@@ -1,7 +1,7 @@
-"""The certificates by which the store's agents and the engines know each other: the fleet has an authority of
+"""The certificates by which the store's agents and the engines know each other: the fleet has a CA of
 its own, which issues one for each host.
 
-A host has one file for its agent and its engine, with its key, its certificate and the authorities that it
+A host has one file for its agent and its engine, with its key, its certificate and the CAs that it
 trusts. Both programs read all three from it, so one write replaces them together.
 """
 
@@ -54,7 +54,7 @@ OPERATOR_CERTIFICATE = Wanted("overweave", "127.0.0.1")
 @frozen
 class HostFile:
     """A host's file as it was read. ``certificate`` is None if there is none, or if the key belongs to
-    another one. ``trusted`` are the authorities in the file."""
+    another one. ``trusted`` are the CAs in the file."""
 
     text: Secret
     certificate: x509.Certificate | None = None
@@ -100,9 +100,7 @@ def subject(text: str) -> tuple[str, str]:
     try:
         first, *_ = x509.load_pem_x509_certificates(text.encode())
         attributes = (first.subject.get_attributes_for_oid(oid) for oid in SUBJECT)
-        name, unit = (
-            str(name_attributes[0].value) if name_attributes else "" for name_attributes in attributes
-        )
+        name, unit = (str(found[0].value) if found else "" for found in attributes)
     except BROKEN:
         return "", ""
     return name, unit
@@ -136,7 +134,7 @@ class Authority:
         names: list[x509.GeneralName] = [x509.DNSName(name) for name in sorted(wanted.names)]
         addresses = dict.fromkeys(("127.0.0.1", wanted.address))
         names += [x509.IPAddress(IPv4Address(address)) for address in addresses]
-        # Nobody trusts a certificate whose authority has expired.
+        # Nobody trusts a certificate whose CA has expired.
         ends = min(now + timedelta(days=HOST_DAYS), self.certificate.not_valid_after_utc)
         certificate = (
             _builder(wanted.host, self.certificate.subject, key, now, ends)
@@ -155,19 +153,19 @@ class Authority:
         return _pem(key) + _pem(certificate)
 
     def signed(self, certificate: x509.Certificate) -> bool:
-        """Whether this authority has signed a certificate."""
+        """Whether this CA has signed a certificate."""
         return issued_by(certificate, self.certificate)
 
     def fits(self, certificate: x509.Certificate | None, wanted: Wanted, now: datetime) -> bool:
         """Whether a certificate says what it must, and will not expire soon."""
         later = now + timedelta(days=RENEW_DAYS)
-        if certificate is None or not (_lives(certificate, now) and _lives(certificate, later)):
+        if certificate is None or not (_is_valid(certificate, now) and _is_valid(certificate, later)):
             return False
-        return self.signed(certificate) and _says(certificate, wanted)
+        return self.signed(certificate) and _names_match(certificate, wanted)
 
 
 def authority(text: str) -> Authority | None:
-    """The authority in a text. None if there is none, or if the key belongs to another certificate."""
+    """The CA in a text. None if there is none, or if the key belongs to another certificate."""
     read = Authority(Secret(text))
     try:
         return read if read.key.public_key() == read.certificate.public_key() else None
@@ -177,7 +175,7 @@ def authority(text: str) -> Authority | None:
 
 def new_authority(now: datetime) -> Authority:
     key = ec.generate_private_key(ec.SECP256R1())
-    # Each authority has a name of its own, because verification tries an issuer of the same name first.
+    # Each CA has a name of its own, because verification tries an issuer of the same name first.
     name = f"Overweave {now:%Y-%m-%d %H:%M:%S} {x509.random_serial_number() % 2**32:08x}"
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     certificate = (
@@ -195,7 +193,7 @@ class Issuer:
     """Says what each host's file is to hold. It issues a certificate only once, so that a plan that is made
     again wants the same.
 
-    ``files`` are those that hosts have now. A new authority takes over in three rounds: first all hosts trust
+    ``files`` are those that hosts have now. A new CA takes over in three rounds: first all hosts trust
     both, then they get certificates of the new one, and then they forget the old one. A deployment sees from
     the hosts which round is next, so it continues a change that was interrupted.
     """
@@ -207,7 +205,7 @@ class Issuer:
 
     def file(self, wanted: Wanted, *, later: bool = False) -> Secret:
         """The text that a host's file is to have. ``later``: the host must not show others a certificate of a
-        new authority yet."""
+        new CA yet."""
         host_file = self.files.get(wanted.host)
         keep = host_file is not None and self._keeps(host_file, wanted, later=later)
         own = _own(host_file) if host_file and keep else self._issued(wanted)
@@ -215,7 +213,7 @@ class Issuer:
 
     @cached_property
     def trusted(self) -> Sequence[x509.Certificate]:
-        """This authority, and those that issued certificates that hosts still use."""
+        """This CA, and those that issued certificates that hosts still use."""
         known: dict[x509.Certificate, None] = {self.authority.certificate: None}
         for file in self.files.values():
             if file.certificate and not self.authority.signed(file.certificate):
@@ -224,17 +222,17 @@ class Issuer:
 
     @property
     def authorities(self) -> Secret:
-        """The text of a file with only the authorities that hosts are to trust."""
+        """The text of a file with only the CAs that hosts are to trust."""
         return Secret("".join(map(_pem, self.trusted)))
 
     def operator(self) -> Secret:
-        """The key and certificate with which an operator's machine calls the store, and the authorities that
+        """The key and certificate with which an operator's machine calls the store, and the CAs that
         it trusts."""
         return Secret(self._issued(OPERATOR_CERTIFICATE) + self.authorities.reveal())
 
     @cached_property
     def shown(self) -> frozenset[str]:
-        """Fingerprints of the certificates that hosts have from this authority."""
+        """Fingerprints of the certificates that hosts have from this CA."""
         return frozenset(
             file.fingerprint
             for file in self.files.values()
@@ -243,7 +241,7 @@ class Issuer:
 
     @cached_property
     def is_trusted(self) -> bool:
-        """Whether all hosts that have a certificate trust this authority."""
+        """Whether all hosts that have a certificate trust this CA."""
         certificate = self.authority.certificate
         return all(certificate in file.trusted for file in self.files.values() if file.certificate)
 
@@ -251,9 +249,13 @@ class Issuer:
         if self.authority.fits(file.certificate, wanted, self.now):
             return True
         certificate = file.certificate
-        if certificate is None or not _says(certificate, wanted) or not _lives(certificate, self.now):
+        if (
+            certificate is None
+            or not _names_match(certificate, wanted)
+            or not _is_valid(certificate, self.now)
+        ):
             return False
-        # Another authority issued it, and everything else is right.
+        # Another CA issued it, and everything else is right.
         old = not self.authority.signed(certificate) and any(issued_by(certificate, c) for c in file.trusted)
         return old and (later or not self.is_trusted)
 
@@ -265,9 +267,9 @@ class Issuer:
 
 
 def settled(texts: Iterable[str], now: datetime, otherwise: Authority | None = None) -> Authority:
-    """The authority of a fleet. ``texts`` are those of the authorities on its hosts. The newest one that is
+    """The CA of a fleet. ``texts`` are those of the CAs on its hosts. The newest one that is
     valid wins, so that an interrupted change continues. Without one it is ``otherwise``, or a new one."""
-    valid = [known for known in map(authority, texts) if known and _lives(known.certificate, now)]
+    valid = [known for known in map(authority, texts) if known and _is_valid(known.certificate, now)]
     if valid:
         return max(valid, key=lambda known: (known.certificate.not_valid_before_utc, known.text.reveal()))
     return otherwise or new_authority(now)
@@ -282,7 +284,7 @@ def _own(file: HostFile) -> str:
 
 
 def issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
-    """Whether an authority has signed a certificate."""
+    """Whether a CA has signed a certificate."""
     try:
         certificate.verify_directly_issued_by(authority)
     except BROKEN:
@@ -290,20 +292,18 @@ def issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> boo
     return True
 
 
-def _lives(certificate: x509.Certificate, at: datetime) -> bool:
+def _is_valid(certificate: x509.Certificate, at: datetime) -> bool:
     return certificate.not_valid_before_utc <= at < certificate.not_valid_after_utc
 
 
-def _says(certificate: x509.Certificate, wanted: Wanted) -> bool:
+def _names_match(certificate: x509.Certificate, wanted: Wanted) -> bool:
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except BROKEN:
         return False
     addresses = {str(address) for address in names.get_values_for_type(x509.IPAddress)}
-    return (
-        frozenset(names.get_values_for_type(x509.DNSName)) == wanted.names
-        and addresses == {"127.0.0.1", wanted.address}
-    )  # fmt: skip
+    dns_names = frozenset(names.get_values_for_type(x509.DNSName))
+    return dns_names == wanted.names and addresses == {"127.0.0.1", wanted.address}
 
 
 def _builder(

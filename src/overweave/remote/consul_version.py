@@ -53,8 +53,6 @@ def _too_far(old: Version, new: Version) -> str:
     if old[0] == new[0]:
         return furthest if new[1] - old[1] > MOST else ""
     leaving, arriving = MAJOR_STEP
-    if old[:2] >= leaving and old[0] == leaving[0] and new[:2] == arriving:
-        return ""
     if old[:2] >= leaving and old[0] == leaving[0]:
-        return f"upgrade to {arriving[0]}.{arriving[1]} first"
+        return "" if new[:2] == arriving else f"upgrade to {arriving[0]}.{arriving[1]} first"
     return furthest

@@ -53,7 +53,7 @@ CRASHED = "the engine crashed"
 RAFT_DAMAGED = r"Was the raft log corrupted|wal(?:pb)?: crc mismatch|irreparable WAL error"
 
 OF_STORE = r"(?:/v1/kv[^ ]* |discovery error: |error #\d+: )"
-"""What stands before the reason why a call to Consul or etcd failed. An engine also dials registries."""
+"""What precedes the reason why a call to Consul or etcd failed. An engine also dials registries."""
 
 SIGNATURES = (
     Signature(

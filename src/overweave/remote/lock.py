@@ -2,8 +2,8 @@
 
 On every host a program holds a kernel lock (flock) while the run's ssh connection lives and its heartbeat
 arrives. A run that is killed frees the lock at once; if its machine loses power, the lock is free after
-`PATIENCE_SECONDS`. Before anybody else gets the lock, the program takes back the changes that the run has not
-settled (see `undo`). The next run waits for that, and for an engine restart that the dead run has begun.
+`PATIENCE_SECONDS`. Before anybody else gets the lock, the program rolls back the changes that the run has not
+committed (see `undo`). The next run waits for that, and for an engine restart that the dead run has begun.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ PATH = "/run/overweave/lock"
 BEAT_SECONDS = 3.0
 PATIENCE_SECONDS = 20
 NOTICE_SECONDS = 5.0
-"""After so long without an answer, the user is told what this run waits for."""
+"""After so long without an answer, the run says what it waits for."""
 TAKE_BACK_SECONDS = 180.0
 """How long a host may take to undo the changes of a dead run, before it gives the lock."""
 _RESTARTING = """\
@@ -115,7 +115,7 @@ class FleetLock:
     def release(self, progress: Progress) -> None:
         """Release all locks, and wait until they are free for the next run.
 
-        A host that still has changes to take back does so on its own, and frees the lock after that.
+        A host that still has changes to roll back does so on its own, and frees the lock after that.
         """
         for stream in self.streams.values():
             with contextlib.suppress(OSError, EOFError):
@@ -224,8 +224,8 @@ def _take(
     for group in (names[:1], names[1:]):
         holders = ask_all(group)
         if holders and held.streams:
-            # A host takes the lock before it notes for whom, so two questions at once to one machine may
-            # get the note of an earlier run. By now, all notes are written.
+            # A host takes the lock before it records for whom, so two questions at once to one machine may
+            # get the record of an earlier run. By now, all records are written.
             holders = ask_all(holders)
         if holders:
             break

@@ -10,9 +10,9 @@ from .undo import NOTES
 LATELY = "overweave: what was said in the last 15 s"
 """Separates older lines from recent ones. An engine that can't reach its store says so every 2 s."""
 STORE_LOG = "overweave: what the store said"
-"""Stands before the log of the store, if the host runs a part of it."""
+"""Precedes the log of the store, if the host runs a part of it."""
 STORE_ENDED = "overweave: and then it ended"
-"""Stands behind that log if the store ends again and again."""
+"""Follows that log if the store ends again and again."""
 
 _SCRIPT = """\
 notes=$1 seconds=$2 lately_mark=$3 log_mark=$4 ended_mark=$5 unit_file=$6 unit=$7

@@ -1,8 +1,8 @@
-"""How a change is taken back: a note with the way back is written to the host before each change. Pure.
+"""How a change is rolled back: before each change, an undo record is written to the host. Pure.
 
-The notes are on the host because everything else may be gone when they are needed: the ssh connection, the
-operator's machine, or the power. Whoever finds that a run ended before it settled its hosts carries the notes
-out: the run itself, the program that held the host's lock for it, the next run, or systemd at the next boot.
+The records are on the host because everything else may be gone when they are needed: the ssh connection, the
+operator's machine, or the power. Whoever finds that a run ended without a commit runs them: the run itself,
+the program that held the host's lock for it, the next run, or systemd at the next boot.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ docker start {name} > /dev/null
 """
 LINK = "/etc/systemd/system/multi-user.target.wants/overweave-take-back.service"
 TAKE_BACK = (f"{NOTES}/take-back", "now", UNIT, LINK)
-"""The script and its arguments that take all noted changes back at once."""
+"""The script and its arguments that roll back all recorded changes at once."""
 
 
 @frozen
@@ -54,12 +54,12 @@ class Note:
 
 
 def noted_name(container: str, *, paused: bool) -> str:
-    """How the note of a `RestartEngine` names a container that stops with the engine."""
+    """How the undo record of a `RestartEngine` names a container that stops with the engine."""
     return f"{container}/paused" if paused else container
 
 
 def write_down(note: Note) -> Change:
-    """The command that writes a note to a host. It must run before the change."""
+    """The command that writes an undo record to a host. It must run before the change."""
     return change_script(
         script("note-undo.sh"),
         NOTES,
@@ -73,13 +73,12 @@ def write_down(note: Note) -> Change:
 
 
 def take_back() -> Change:
-    """The command that takes all noted changes back. It fails, and prints why, if some of them could not be
-    taken back."""
+    """The command that rolls back all recorded changes. It fails, and prints why, if some of them remain."""
     return change_script('[ ! -e "$1" ] || exec sh "$@"', *TAKE_BACK)
 
 
 def forget() -> Change:
-    """The command that deletes the notes, so that the changes stay."""
+    """The command that deletes the undo records, so that the changes stay."""
     return change_script(script("forget-undo.sh"), NOTES, UNIT, LINK)
 
 
@@ -106,7 +105,7 @@ def network_words(spec: Mapping[str, Any]) -> list[str]:
 
 
 def container_aside(name: str, then: str = "") -> tuple[Change, Note]:
-    """The command that sets a container aside, and the note that removes it and runs ``then``."""
+    """The command that sets a container aside, and the undo record that removes it and runs ``then``."""
     aside = name + ASIDE
     remove = if_exists("container", aside, f"docker rm -fv {shlex.quote(aside)}")
     return change_script(_SET_ASIDE, name, aside), Note("settle", remove + then)
@@ -117,7 +116,7 @@ def bring_back(name: str) -> str:
 
 
 def call(function: str, more: str = "") -> str:
-    """A line that calls a function of undo-made.sh and passes it the note."""
+    """A line that calls a function of undo-made.sh and passes it the undo record."""
     return f'sh "${{0%/*}}/take-back" {function} "$0"{more and f" {more}"}\n'
 
 

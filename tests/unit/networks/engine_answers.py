@@ -37,12 +37,12 @@ class Told:
 
     def _answer(self, query):
         _, _, text, _, mark, *more = query.words
-        if text == script("look-at-networks.sh"):
+        if text == script("inspect-networks.sh"):
             what, mark = "networks", "MARK"
-        elif text == script("look-at-containers.sh"):
+        elif text == script("inspect-containers.sh"):
             what = "containers"
         else:
-            assert text == script("look-at-namespaces.sh")
+            assert text == script("inspect-namespaces.sh")
             what = "links" if more[0] == "links" else "overlays"
         answer = self._answers[what]
         status, out, err = answer if isinstance(answer, tuple) else (0, answer, "")

@@ -178,7 +178,7 @@ def stub(tmp_path):
     return run
 
 
-SCRIPTS = [("look-at-networks.sh", ["10"]), ("look-at-containers.sh", ["MARK", "10"])]
+SCRIPTS = [("inspect-networks.sh", ["10"]), ("inspect-containers.sh", ["MARK", "10"])]
 
 
 @pytest.mark.parametrize(("name", "arguments"), SCRIPTS)
@@ -206,7 +206,7 @@ def test_one_that_went_in_this_moment_takes_none_of_the_others_along(stub, name,
 
 
 def test_an_engine_without_containers_tells_all_three_parts(stub):
-    ran = stub("look-at-containers.sh", "MARK", "10", systemctl="exit 0", docker="exit 0")
+    ran = stub("inspect-containers.sh", "MARK", "10", systemctl="exit 0", docker="exit 0")
     assert (ran.returncode, ran.stdout) == (0, "MARK\nMARK\n")
 
 
@@ -219,6 +219,6 @@ def test_of_a_containers_resolv_conf_little_is_read(stub, tmp_path):
     paths[4].mkdir()
     told = "".join(f"1\\t{path}\\t{{}}\\n" for path in paths)
     docker = f'case "$*" in *inspect*) printf "{told}" ;; *) echo 1 ;; esac'
-    ran = stub("look-at-containers.sh", "MARK", "10", systemctl="exit 0", docker=docker)
+    ran = stub("inspect-containers.sh", "MARK", "10", systemctl="exit 0", docker=docker)
     found = parse_name_servers(ran.stdout.split("MARK\n")[2])
     assert found == {str(paths[0]): ("127.0.0.11", "fe80::1"), str(paths[3]): ("10.0.0.1",) * 3}

@@ -8,7 +8,7 @@
 lock=$1 who=$2 patience=$3 mode=$4
 shift 4
 umask 077
-mkdir -p "$(dirname "$lock")" || exit
+[ -d "${lock%/*}" ] || mkdir -p "${lock%/*}" || exit
 exec 9<> "$lock" || exit
 after_rollback() {
   [ -e "$lock.ending" ] || return

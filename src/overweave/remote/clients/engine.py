@@ -15,7 +15,7 @@ from overweave.core.model import MANAGER_PORT, Archive, Host
 from overweave.core.printable import one_line
 from overweave.core.protocols import Json, Recorder, unrecorded
 from overweave.remote.facts.images import parse_images
-from overweave.remote.facts.parsing import NONSENSE
+from overweave.remote.facts.parsing import NONSENSE, reason_of
 
 from . import image_archive
 from .http import EndlessAnswer, ErrorStatus, Http, OpenStream, Response, recorded
@@ -70,8 +70,7 @@ class EngineApi:
                     host=self._host,
                     hint="see `systemctl status docker` and `journalctl -u docker` on the host",
                 )
-        reason = f"{type(cause).__name__}: {one_line(cause, 200)}"
-        return EngineError(f"{doing}: the engine's answer can't be read: {reason}", host=self._host)
+        return EngineError(f"{doing}: the engine's answer can't be read: {reason_of(cause)}", host=self._host)
 
     def _api_version(self) -> str:
         with self._lock:

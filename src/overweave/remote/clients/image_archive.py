@@ -11,22 +11,13 @@ from enum import Enum, auto
 from overweave.core.errors import UsageError
 from overweave.core.image_names import listed_name, parse_image_name
 from overweave.core.model import Archive
+from overweave.remote.facts.parsing import NONSENSE
 
 from . import oci_layout
 
-CHUNK = 1 << 18
 PROGRAMS = re.compile(r"(?:usr/(?:local/)?)?s?bin/[^/]+")
 """Where a root file system has its programs."""
-UNREADABLE = (
-    OSError,
-    EOFError,
-    tarfile.TarError,
-    ValueError,
-    LookupError,
-    TypeError,
-    AttributeError,
-    RecursionError,
-)
+UNREADABLE = (OSError, EOFError, tarfile.TarError, *NONSENSE)
 
 
 class Form(Enum):
@@ -115,7 +106,7 @@ def chunks(
 
 def _read(archive: Archive) -> Iterator[bytes]:
     with archive.path.open("rb") as file:
-        while chunk := file.read(CHUNK):
+        while chunk := file.read(oci_layout.CHUNK):
             yield chunk
 
 

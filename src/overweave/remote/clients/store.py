@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, StoreError
 from overweave.core.printable import one_line
 from overweave.core.protocols import Recorder
-from overweave.remote.facts.parsing import NONSENSE
+from overweave.remote.facts.parsing import NONSENSE, reason_of
 
 from .http import ErrorStatus, Http, OpenStream, Response, recorded
 
@@ -41,5 +41,4 @@ class StoreClient:
             except (ConnectionProblem, OSError, EOFError) as e:
                 raise StoreError(f"{what}: no answer", hint=f"see `{self._logs}` on its host") from e
             except (*NONSENSE, StopIteration) as e:
-                reason = f"{type(e).__name__}: {one_line(e, 200)}"
-                raise StoreError(f"{what}: the answer can't be read: {reason}") from e
+                raise StoreError(f"{what}: the answer can't be read: {reason_of(e)}") from e

@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 class TlsStream:
-    """``identity`` has our key and certificate, and the authorities that we trust, in PEM.
+    """``identity`` has our key and certificate, and the CAs that we trust, in PEM.
 
     The server's name is not checked: the stream was opened on its own host. Raises `ssl.SSLError`, which is
     an `OSError`, if we don't trust the server or it refuses our certificate.

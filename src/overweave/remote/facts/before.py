@@ -7,15 +7,15 @@ import json
 from overweave.core.command import Result, query, query_file
 from overweave.core.frozen import frozen
 
-from .question import Question
+from .question import Question, success_of
 
 FOLDER = "/var/lib/overweave"
 PATH = f"{FOLDER}/before.json"
 
 REJOIN = f"{FOLDER}/rejoin.json"
-"""A host has this note while it leaves its swarm and joins it again with another address."""
+"""A host has this file while it leaves its swarm and joins it again with another address."""
 MOVE = f"{FOLDER}/move.json"
-"""This file exists while the host moves from a cluster store to a swarm: see `swarm.migrate`."""
+"""This file exists while the host moves from a cluster store to a swarm: see `hosts.migrate`."""
 
 
 @frozen
@@ -52,6 +52,6 @@ def parse_record(result: Result) -> Before | None:
 
 
 QUESTION = Question((query_file('cat "$1"', PATH),), lambda results: parse_record(results[0]))
-MOVING = Question((query("test", "-e", MOVE),), lambda results: results[0].ok)
+MOVING = success_of(query("test", "-e", MOVE))
 """Whether the host is moving from a cluster store to a swarm."""
-REJOINING = Question((query("test", "-e", REJOIN),), lambda results: results[0].ok)
+REJOINING = success_of(query("test", "-e", REJOIN))

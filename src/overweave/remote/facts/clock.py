@@ -7,9 +7,9 @@ import re
 from overweave.core.command import query
 from overweave.core.frozen import frozen
 
-from .question import Question
+from .question import output_of
 
-QUESTION = Question((query("date", "+%s.%N"),), lambda results: results[0].stdout)
+QUESTION = output_of(query("date", "+%s.%N"))
 
 
 @frozen

@@ -8,10 +8,9 @@ from ipaddress import IPv4Address, ip_address
 
 from overweave.core.errors import EngineError
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
 from overweave.core.protocols import EngineReader, Json
 
-from .parsing import text, texts, whole
+from .parsing import NONSENSE, reason_of, text, texts, whole
 
 SHARES = "container:"
 """The network mode of a container begins with this if it uses the network of another one."""
@@ -80,9 +79,8 @@ def listing(engine: EngineReader, host: str) -> tuple[Listed, ...]:
     """All containers of a host, also stopped ones. Raises `EngineError`."""
     with _reading("listing containers", host):
         return tuple(
-            Listed(host, name, text(raw["Id"]), raw.get("State") == "running")
+            Listed(host, _name(raw.get("Names")), text(raw["Id"]), raw.get("State") == "running")
             for raw in engine.containers()
-            for name in [_name(raw.get("Names"))]
         )
 
 
@@ -163,7 +161,5 @@ def _address(address: str) -> str:
 def _reading(doing: str, host: str) -> Iterator[None]:
     try:
         yield
-    except (ValueError, LookupError, TypeError, AttributeError) as e:
-        raise EngineError(
-            f"{doing}: the engine's answer can't be read: {type(e).__name__}: {one_line(e, 200)}", host=host
-        ) from e
+    except NONSENSE as e:
+        raise EngineError(f"{doing}: the engine's answer can't be read: {reason_of(e)}", host=host) from e

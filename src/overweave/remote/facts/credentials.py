@@ -19,12 +19,13 @@ from overweave.remote.stores.consul import FOLDER, SECRETS, TLS
 from overweave.remote.stores.etcd import TRUSTED
 
 from .docker_unit import query_engine_process
+from .parsing import NONSENSE
 from .question import Question
 
 ENVIRONMENT = f"{FOLDER}/engine.env"
 """The file that docker.service reads with EnvironmentFile=."""
 AUTHORITY = f"{FOLDER}/authority.pem"
-"""The fleet's authority with its key, on hosts with a server."""
+"""The fleet's CA with its key, on hosts with a server."""
 OPERATOR = f"{FOLDER}/operator.token"
 """The management token alone, on hosts with a server, for scripts that run on the host."""
 VARIABLE = "CONSUL_HTTP_TOKEN"
@@ -102,7 +103,7 @@ def parse_credentials(file: str, environment: str) -> Credentials | None:
         settings = json.loads(file)
         tokens = settings["acl"]["tokens"]
         gossip, agent, management = settings["encrypt"], tokens["agent"], tokens.get("master")
-    except (ValueError, TypeError, LookupError, AttributeError, RecursionError):
+    except NONSENSE:
         return None
     engine = token_of(environment)
     texts = [gossip, agent, *([management] if management else [])]
@@ -123,11 +124,8 @@ def certificate_of(environment: str) -> str:
 
 
 def _value(environment: str, wanted: str) -> str:
-    for line in environment.splitlines():
-        name, _, value = line.partition("=")
-        if name == wanted and value:
-            return value
-    return ""
+    assignments = (line.partition("=") for line in environment.splitlines())
+    return next((value for name, _, value in assignments if name == wanted and value), "")
 
 
 def _token() -> Secret:

@@ -1,4 +1,4 @@
-"""The notes that a host keeps for the networks of an inventory: which containers were connected, and the
+"""What a host records for the networks of an inventory: which containers were connected, and the
 shims."""
 
 from __future__ import annotations
@@ -50,15 +50,15 @@ class HostNotes:
 
 
 def parse_declared_networks(results: Sequence[Result]) -> HostNotes:
-    """If the note about connected containers can't be read, it counts as empty."""
-    note, units, active = (result.stdout for result in results)
+    """If the record of connected containers can't be read, it counts as empty."""
+    recorded, units, active = (result.stdout for result in results)
     shims = {}
     for part in units.split("\0")[1:]:
         name, _, text = part.partition("\n")
         shims[network_of(name)] = text
     return HostNotes(
-        connected=_connected(note),
-        text=note,
+        connected=_connected(recorded),
+        text=recorded,
         shims=shims,
         run=frozenset(network_of(name) for name in active.split()),
     )
@@ -77,12 +77,12 @@ def network_of(unit: str) -> str:
 
 def note(connected: Mapping[str, Mapping[str, str]]) -> str:
     """The text of the file, "" if no container was connected."""
-    sorted_notes = {
+    by_network = {
         network: dict(sorted(containers.items()))
         for network, containers in sorted(connected.items())
         if containers
     }
-    return json.dumps(sorted_notes, indent=1) + "\n" if sorted_notes else ""
+    return json.dumps(by_network, indent=1) + "\n" if by_network else ""
 
 
 def _connected(text: str) -> dict[str, dict[str, str]]:

@@ -137,7 +137,7 @@ QUESTION = Question(QUERIES, parse_docker_unit)
 
 
 def confirm_stray_threads(unit: Unit | Absent, reader: Reader) -> Unit | Absent:
-    """Look a second time if threads seem stray. A container that just starts or stops looks the same."""
+    """Check a second time if threads seem stray. A container that just starts or stops looks the same."""
     if isinstance(unit, Absent) or not unit.stray_threads:
         return unit
     (again,) = reader.ask(NAMESPACES_AGAIN)
@@ -180,7 +180,4 @@ def exec_starts(cat: str) -> list[tuple[str, str]]:
 
 def effective(values: Sequence[str]) -> str:
     """The line that systemd would run. An empty assignment deletes the lines before it."""
-    line = ""
-    for value in values:
-        line = value if value else ""
-    return line
+    return values[-1] if values else ""

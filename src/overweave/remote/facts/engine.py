@@ -127,7 +127,7 @@ class Pool:
 
 @frozen
 class NetworkFact:
-    """A network as one engine shows it. ``options`` are those of the driver. ``internal``: it has no way out.
+    """A network as one engine shows it. ``options`` are those of the driver. ``internal``: it has no egress.
     Only swarm networks can be ``attachable``, so that plain containers may join them, or ``ingress``.
     ``instance``, of an ingress network: this is what the engine has itself, and not the swarm's record, which
     a manager lists instead if there is one."""
@@ -202,7 +202,7 @@ def gather_engine(engine: EngineReader, dockerd: Dockerd | Absent) -> Engine | A
 
 
 def with_program(engine: Engine, dockerd: Dockerd) -> Engine:
-    """The engine with what only its program tells."""
+    """The engine with what only its binary shows."""
     return replace(
         engine,
         version=engine.version or dockerd.version,
@@ -233,9 +233,9 @@ def ask_engine(engine: EngineReader) -> Engine:
         networks=tuple(parse_network(n) for n in engine.networks()),
         id=str(info.get("ID") or ""),
         storage=str(info.get("Driver") or ""),
-        on_loop=any("loop file" in str(row) for row in info.get("DriverStatus") or ()),
+        on_loop=any("loop file" in str(line) for line in info.get("DriverStatus") or ()),
         root=str(info.get("DockerRootDir") or ""),
-        in_containerd=any("containerd.snapshotter" in str(row) for row in info.get("DriverStatus") or ()),
+        in_containerd=any("containerd.snapshotter" in str(line) for line in info.get("DriverStatus") or ()),
         live_restore=info.get("LiveRestoreEnabled") is True,
         firewall=str((info.get("FirewallBackend") or {}).get("Driver") or ""),
         warnings=tuple(str(w) for w in info.get("Warnings") or ()),

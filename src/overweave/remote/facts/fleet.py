@@ -58,7 +58,7 @@ class FleetFacts:
       the store is to run as a service.
     - ``survey`` says how the hosts reach each other. It is filled for preflight while they have no tunnel and
       are to get one; ``pairs`` has no paths then.
-    - ``bottleneck``, only for preflight, is the narrowest path below the tunnel, if it carries less
+    - ``bottleneck``, only for preflight, is the narrowest path below the tunnel, if it passes less
       than the hosts' interfaces and the tunnel would send.
     - ``swarm`` is the swarm as one of its managers sees it, None if none of the hosts is a manager.
     """
@@ -126,9 +126,8 @@ class FleetFacts:
         """The id of a host's node, "" if it has none. If the engine is down or a locked manager, the id comes
         from its certificate."""
         host = self.hosts[name]
-        id_ = host.engine.member.node if isinstance(host.engine, Engine) else ""
-        if id_ or (isinstance(host.engine, Engine) and host.engine.running and not host.engine.member.there):
-            return id_
+        if host.member.node or (host.running and not host.member.there):
+            return host.member.node
         return host.node_certificate.node if host.node_certificate else ""
 
     def node(self, name: str) -> Node | None:

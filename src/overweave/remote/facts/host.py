@@ -6,12 +6,12 @@ from dataclasses import field
 from functools import cached_property
 from ipaddress import ip_address
 from posixpath import basename
+from typing import Any
 
 from overweave.core.command import query_script
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.parallel import meanwhile
-from overweave.core.printable import one_line
 from overweave.core.protocols import Reader
 from overweave.remote.facts.store import backup_timer
 from overweave.remote.facts.store import service as store_service
@@ -50,34 +50,39 @@ from .engine_death import await_engine
 from .identity import Identity
 from .interfaces import Interfaces, Route
 from .known import Known
-from .parsing import NONSENSE, ip, ipv4
+from .parsing import NONSENSE, ip, ipv4, reason_of
 from .peers import Peers
 from .python import Python
-from .question import Answers, Question, ask_all
+from .question import Answers, Question, ask_all, output_of, success_of
 from .tunnel import TunnelFacts
 
-STORE_CONFIG = Question(
-    (
-        query_script(
-            'for file; do test ! -e "$file" || { head -c 65536 "$file"; break; }; done',
-            consul.CONFIG,
-            etcd.CONFIG,
-        ),
-    ),
-    lambda results: results[0].stdout,
+_FIRST_FILE = 'for file; do test ! -e "$file" || { head -c 65536 "$file"; break; }; done'
+_NOT_ONLY_OURS = (
+    'test -d "$1" && cd "$1" && { test ! -e "$2" -a ! -e "$3" || ls -A | grep -qvxF -e "$2" -e "$3"; }'
 )
-DROP_IN_FOLDER = Question(
-    (
-        query_script(
-            'test -d "$1" && cd "$1" && '
-            '{ test ! -e "$2" -a ! -e "$3" || ls -A | grep -qvxF -e "$2" -e "$3"; }',
-            docker_unit.DROP_IN_FOLDER,
-            basename(docker_unit.DROP_IN),
-            basename(docker_unit.FORMER_DROP_IN),
-        ),
-    ),
-    lambda results: results[0].ok,
-)
+_DROP_INS = (basename(docker_unit.DROP_IN), basename(docker_unit.FORMER_DROP_IN))
+QUESTIONS: dict[str, Question[Any]] = {
+    "identity": identity.QUESTION,
+    "interfaces": interfaces.QUESTION,
+    "policy_routes": routing.POLICY_ROUTES,
+    "daemon_json": engine.DAEMON_JSON,
+    "before": record.QUESTION,
+    "moving": record.MOVING,
+    "rejoining": record.REJOINING,
+    "drop_in_folder": success_of(query_script(_NOT_ONLY_OURS, docker_unit.DROP_IN_FOLDER, *_DROP_INS)),
+    "store_config": output_of(query_script(_FIRST_FILE, consul.CONFIG, etcd.CONFIG)),
+    "boot": boot_unit.QUESTION,
+    "address_unit": address_unit.QUESTION,
+    "credentials": credentials.QUESTION,
+    "backup": backup_timer.QUESTION,
+    "service": store_service.QUESTION,
+    "notes": declared_networks.QUESTION,
+    "node_certificate": certificate.QUESTION,
+    "peers": peers.QUESTION,
+    "tunnel": tunnel.QUESTION,
+    "python": python.QUESTION,
+}
+"""The question for each field of `HostFacts` that needs nothing else."""
 ADVERTISE = "--cluster-advertise="
 
 
@@ -163,9 +168,9 @@ class HostFacts:
         and others reach its containers through it, even if a deployment would now choose another address. In
         a swarm, it is the address at which the engine receives VXLAN. Unless the user chose another one, that
         is the address with which it joined."""
-        if isinstance(self.engine, Engine) and self.engine.member.active:
+        if self.member.active:
             node_certificate = self.node_certificate
-            return (node_certificate.data_path if node_certificate else "") or ip(self.engine.member.address)
+            return (node_certificate.data_path if node_certificate else "") or ip(self.member.address)
         flags = self.unit.arguments if isinstance(self.unit, Unit) else ()
         flag = next((a.partition("=")[2] for a in flags if a.startswith(ADVERTISE)), "")
         address_or_interface = flag.rpartition(":")[0] or flag
@@ -188,33 +193,10 @@ class HostFacts:
 
 
 def _ask(reader: Reader) -> Answers:
-    return ask_all(
-        reader,
-        docker_unit.QUESTION,
-        identity.QUESTION,
-        interfaces.QUESTION,
-        routing.POLICY_ROUTES,
-        engine.DOCKERD,
-        engine.DAEMON_JSON,
-        record.QUESTION,
-        record.MOVING,
-        record.REJOINING,
-        DROP_IN_FOLDER,
-        STORE_CONFIG,
-        boot_unit.QUESTION,
-        address_unit.QUESTION,
-        credentials.QUESTION,
-        backup_timer.QUESTION,
-        store_service.QUESTION,
-        declared_networks.QUESTION,
-        certificate.QUESTION,
-        peers.QUESTION,
-        tunnel.QUESTION,
-        python.QUESTION,
-    )
+    return ask_all(reader, docker_unit.QUESTION, engine.DOCKERD, *QUESTIONS.values())
 
 
-def _look(reader: Reader) -> tuple[Answers, Engine | Absent]:
+def _ask_with_engine(reader: Reader) -> tuple[Answers, Engine | Absent]:
     """Ask the host and its engine at the same time. If the engine started just then, as when our call wakes
     it through docker.socket, the one that was too early is asked again."""
     of_engine = meanwhile(lambda: engine.ask_engine(reader.engine))
@@ -235,38 +217,20 @@ def gather_host(reader: Reader, known: Engine | None = None) -> HostFacts:
     """Raises `ConnectionProblem` if the host can't be reached. An engine that is ``known`` is not asked."""
     name = reader.host.name
     try:
-        answers, its_engine = (_ask(reader), known) if known else _look(reader)
+        answers, its_engine = (_ask(reader), known) if known else _ask_with_engine(reader)
         return HostFacts(
             name=name,
             reached_at=reader.reached_at,
-            identity=answers[identity.QUESTION],
             unit=docker_unit.confirm_stray_threads(answers[docker_unit.QUESTION], reader),
-            interfaces=answers[interfaces.QUESTION],
             engine=engine.with_stores(its_engine, reader),
-            daemon_json=answers[engine.DAEMON_JSON],
-            before=answers[record.QUESTION],
-            drop_in_folder=answers[DROP_IN_FOLDER],
-            store_config=answers[STORE_CONFIG],
-            boot=answers[boot_unit.QUESTION],
-            address_unit=answers[address_unit.QUESTION],
-            credentials=answers[credentials.QUESTION],
-            backup=answers[backup_timer.QUESTION],
-            service=answers[store_service.QUESTION],
-            notes=answers[declared_networks.QUESTION],
-            moving=answers[record.MOVING],
-            rejoining=answers[record.REJOINING],
-            node_certificate=answers[certificate.QUESTION],
-            peers=answers[peers.QUESTION],
-            policy_routes=answers[routing.POLICY_ROUTES],
-            tunnel=answers[tunnel.QUESTION],
-            python=answers[python.QUESTION],
+            **{fact: answers[question] for fact, question in QUESTIONS.items()},
         )
     except OverweaveError as e:
         e.host = e.host or name
         raise
     except (*NONSENSE, ArithmeticError) as e:
         raise OverweaveError(
-            f"the host's answer can't be read: {type(e).__name__}: {one_line(e)}",
+            f"the host's answer can't be read: {reason_of(e)}",
             host=name,
             hint="please report this with the output of `ip -json address` and `docker info`",
         ) from e

@@ -10,7 +10,7 @@ from overweave.core.frozen import frozen
 
 from .question import Question
 
-QUERIES = (query_script("uname -n; cat /etc/machine-id 2>/dev/null; true"),)
+QUERIES = (query_script('uname -n; read -r id 2>/dev/null < /etc/machine-id; echo "$id"'),)
 
 
 @frozen

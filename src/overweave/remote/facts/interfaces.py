@@ -107,11 +107,11 @@ def _addresses6(link: Mapping[str, Any]) -> tuple[IPv6Interface, ...]:
 
 def _route(raw: Mapping[str, Any]) -> Route:
     # If there are several next hops, the first one stands for all.
-    way = raw if raw.get("dev") else next(iter(objects(raw.get("nexthops"))), {})
-    router = ipv4(text(way.get("gateway") or ""))
+    hop = raw if raw.get("dev") else next(iter(objects(raw.get("nexthops"))), {})
+    router = ipv4(text(hop.get("gateway") or ""))
     return Route(
         IPv4Network("0.0.0.0/0" if raw["dst"] == "default" else raw["dst"]),
-        text(way.get("dev", "")),
-        bool(router or way.get("via")),
+        text(hop.get("dev", "")),
+        bool(router or hop.get("via")),
         IPv4Address(router) if router else None,
     )

@@ -11,8 +11,6 @@ from typing import TYPE_CHECKING
 
 from overweave.core.frozen import frozen
 
-from .engine import Engine
-
 if TYPE_CHECKING:
     from .host import HostFacts
 
@@ -49,10 +47,9 @@ def once(needs: Iterable[Known]) -> tuple[Known, ...]:
 
 def subnets_of(host: HostFacts, driver: str = "") -> tuple[IPv4Network, ...]:
     """The subnets of a host's Docker networks, or only of those with one driver."""
-    networks = host.engine.networks if isinstance(host.engine, Engine) else ()
     return tuple(
         IPv4Network(subnet, strict=False)
-        for network in networks
+        for network in host.networks
         if driver in ("", network.driver)
         for subnet in network.subnets
         if ":" not in subnet

@@ -10,7 +10,6 @@ from overweave.core.command import query_script
 from overweave.core.errors import EngineError, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.core.printable import one_line
 from overweave.core.protocols import Reader, unless_gone
 from overweave.remote.facts.store.records import Endpoint, Network, Records
 from overweave.remote.facts.swarm.addresses import Assigned
@@ -20,7 +19,7 @@ from .attachments import Attachment
 from .docker_unit import UNIT
 from .fleet import FleetFacts
 from .namespaces import Namespace
-from .parsing import NONSENSE
+from .parsing import reading_answer
 
 NAMED = "/run/netns/*"
 """Namespaces that a user named, or that a killed program left."""
@@ -37,7 +36,7 @@ fi
 """
 JOURNAL = query_script(_JOURNAL, UNIT)
 """The last 2000 lines of the running engine's journal since its start. Of an engine that is down, what its
-unit has said since the engine last ended well."""
+unit has logged since the engine last stopped cleanly."""
 
 
 @frozen
@@ -112,7 +111,7 @@ def gather_overlay(reader: Reader, *, engine_died: bool = False) -> HostLive:
     """Needs one round trip, and one call to the engine, unless that has died: the call would hang.
 
     Raises `ConnectionProblem` if the host can't be reached. Raises `OverweaveError` if not even the host's
-    own namespace can be read: then it is unknown which rows exist.
+    own namespace can be read: then it is unknown which FDB entries exist.
     """
     try:
         of_engine = None if engine_died else reader.engine.containers()
@@ -120,15 +119,10 @@ def gather_overlay(reader: Reader, *, engine_died: bool = False) -> HostLive:
         of_engine = None
     wanted = namespaces.ask("", namespaces.OVERLAYS, NAMED)
     listing, journal = reader.ask(wanted.query, JOURNAL)
-    try:
+    host = reader.host.name
+    with reading_answer("the engine's containers make no sense", "`docker ps -a`", OverweaveError, host=host):
         attached = None if of_engine is None else attachments.parse_attachments(of_engine)
-    except NONSENSE as e:
-        raise OverweaveError(
-            f"the engine's containers make no sense: {type(e).__name__}: {one_line(e)}",
-            host=reader.host.name,
-            hint="please report this with the output of `docker ps -a`",
-        ) from e
-    spaces = namespaces.all_of_host(listing, wanted.mark, reader.host.name)
+    spaces = namespaces.all_of_host(listing, wanted.mark, host)
     return HostLive(
         attachments=attached,
         host=spaces.pop(namespaces.HOST, None),

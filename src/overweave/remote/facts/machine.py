@@ -45,8 +45,8 @@ def root_of(host: HostFacts) -> str:
 def gather_machine(reader: Reader, host: HostFacts, *, clock: Clock, flows: Sequence[Flow] = ()) -> Machine:
     """Ask a host in one round trip, or two if one of its ``flows`` takes an unexpected route. Raises
     `ConnectionProblem` if it can't be reached."""
-    carrying = [i.name for i in host.interfaces.all if i.addresses and not i.is_dockers]
-    of_kernel = kernel.question(carrying)
+    addressed = [i.name for i in host.interfaces.all if i.addresses and not i.is_dockers]
+    of_kernel = kernel.question(addressed)
     in_containerd = isinstance(host.engine, Engine) and host.engine.in_containerd
     of_disks = disks.question(root_of(host), in_containerd=in_containerd)
     lookups = RouteLookups(flows)

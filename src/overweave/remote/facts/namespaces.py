@@ -1,4 +1,4 @@
-"""The network namespaces of a host, with their links, neighbours, forwarding rows and routes.
+"""The network namespaces of a host, with their links, neighbours, FDB entries and routes.
 
 The engine has one for each overlay that the host uses, with a name like ``3-8a3fc0d1e2``: an epoch, and the
 first ten characters of the network's id. Each container also has one, whose name is twelve hex digits.
@@ -65,7 +65,7 @@ class Neighbour:
 
 @frozen
 class Forwarding:
-    """Packets for ``mac`` go to the host with the address ``vtep``, which is "" in the row of a local
+    """Packets for ``mac`` go to the host with the address ``vtep``, which is "" in the entry of a local
     link."""
 
     mac: str
@@ -124,9 +124,9 @@ class Namespace:
         return any(n.address == address and n.mac for n in self.neighbours)
 
     def vtep_of(self, address: str, mac: str = "") -> str:
-        """The address of the host to which packets for a container go, "" without a forwarding row.
+        """The address of the host to which packets for a container go, "" without an FDB entry.
 
-        ``mac`` is that of the container, and is used if there is no neighbour row. The engine writes a
+        ``mac`` is that of the container, and is used if there is no neighbour entry. The engine writes a
         missing one again at the next ARP request (measured with Docker 20.10). Until then containers use the
         MAC that they know.
         """
@@ -151,7 +151,7 @@ def ask(*wanted: str, links_only: bool = False) -> Look:
     """
     mark = secrets.token_hex(16)
     parts = "links" if links_only else "all"
-    return Look(query_script(script("look-at-namespaces.sh"), mark, parts, *wanted), mark)
+    return Look(query_script(script("inspect-namespaces.sh"), mark, parts, *wanted), mark)
 
 
 def all_of_host(result: Result, mark: str, host: str) -> dict[str, Namespace]:
@@ -168,7 +168,7 @@ def all_of_host(result: Result, mark: str, host: str) -> dict[str, Namespace]:
 
 
 def parse_namespaces(result: Result, mark: str) -> dict[str, Namespace]:
-    """The namespaces by name, without those that ended while the host looked at them."""
+    """The namespaces by name, without those that ended while the host listed them."""
     parts = result.stdout.split(f"{mark}\n")
     by_name = {}
     for at in range(0, len(parts) - 5, 5):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 import secrets
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import field
 from typing import TypeVar
 
@@ -23,7 +23,7 @@ from . import containers, namespaces
 from .containers import ContainerFact
 from .engine import NetworkFact, parse_network
 from .namespaces import HOST, OVERLAYS, Namespace
-from .parsing import NONSENSE, text
+from .parsing import NONSENSE, reason_of, text
 
 T = TypeVar("T")
 
@@ -79,8 +79,8 @@ class HostNetworks:
 
 
 def gather_networks(reader: Reader, *, devices: bool) -> HostNetworks:
-    """Needs one round trip. ``devices``: also look at those of the host itself and of each sandbox, not only
-    at those of overlays.
+    """Needs one round trip. ``devices``: also list those of the host itself and of each sandbox, not only
+    those of overlays.
 
     Raises `ConnectionProblem` and `CommandFailed`. An engine that does not answer is no error.
     """
@@ -89,19 +89,19 @@ def gather_networks(reader: Reader, *, devices: bool) -> HostNetworks:
     if devices:
         asked.append(namespaces.ask("", *SANDBOXES, links_only=True))
     result, listed, *spaces = reader.ask(
-        query_script(script("look-at-networks.sh"), str(SECONDS)),
-        query_script(script("look-at-containers.sh"), mark, str(SECONDS)),
-        *(look.query for look in asked),
+        query_script(script("inspect-networks.sh"), str(SECONDS)),
+        query_script(script("inspect-containers.sh"), mark, str(SECONDS)),
+        *(one.query for one in asked),
     )
     by_name = {
         space_name: space
-        for answer, look in zip(spaces, asked, strict=True)
-        for space_name, space in namespaces.parse_namespaces(answer, look.mark).items()
+        for answer, one in zip(spaces, asked, strict=True)
+        for space_name, space in namespaces.parse_namespaces(answer, one.mark).items()
     }
     problems: list[str] = []
     networks = _parse_answer(result, "networks", problems, lambda: parse_networks(result.stdout))
-    parts = listed.stdout.split(f"{mark}\n")
-    container_facts = _parse_answer(listed, "containers", problems, lambda: parse_containers(parts[0], name))
+    inspected, inodes, name_servers, *_ = (*listed.stdout.split(f"{mark}\n"), "", "")
+    container_facts = _parse_answer(listed, "containers", problems, lambda: parse_containers(inspected, name))
     if devices and HOST not in by_name:
         said = one_line(spaces[-1].stderr.strip(), 200) or "the host's own is not in the answer"
         problems.append(f"its network namespaces could not be inspected: {said}")
@@ -110,8 +110,8 @@ def gather_networks(reader: Reader, *, devices: bool) -> HostNetworks:
         networks=networks,
         containers=container_facts,
         namespaces=by_name,
-        inodes=parse_inodes(parts[1] if len(parts) > 1 else ""),
-        name_servers=parse_name_servers(parts[2] if len(parts) > 2 else ""),
+        inodes=parse_inodes(inodes),
+        name_servers=parse_name_servers(name_servers),
         problems=tuple(dict.fromkeys(problems)),
     )
 
@@ -122,9 +122,7 @@ def _parse_answer(result: Result, what: str, problems: list[str], parse: Callabl
         try:
             return parse()
         except NONSENSE as e:
-            problems.append(
-                f"the engine's answer about its {what} can't be read: {type(e).__name__}: {one_line(e, 200)}"
-            )
+            problems.append(f"the engine's answer about its {what} can't be read: {reason_of(e)}")
             return None
     if result.status == 3:
         problems.append(STOPPED)
@@ -168,7 +166,7 @@ def parse_containers(lines: str, host: str) -> tuple[ContainerFact, ...]:
     )
 
 
-def _objects(lines: str) -> Iterable[Json]:
+def _objects(lines: str) -> list[Json]:
     """Raises `ValueError` if a line is not JSON."""
     return [json.loads(line) for line in lines.splitlines() if line.strip()]
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import IPv4Address, ip_address
 from typing import Any
 
-from overweave.core.errors import EngineError
+from overweave.core.errors import EngineError, OverweaveError
 from overweave.core.printable import one_line
 
 
@@ -33,17 +33,22 @@ LARGEST = 1 << 63
 TEXT_LIMIT = 4096
 
 
+def reason_of(error: Exception) -> str:
+    """Why an answer can't be parsed, from the parser's error."""
+    return f"{type(error).__name__}: {one_line(error, 200)}"
+
+
 @contextlib.contextmanager
-def reading_answer(senseless: str, command: str) -> Iterator[None]:
-    """Read an engine's answer in this context. If that fails, it raises an `EngineError` that begins with
-    ``senseless``, gives the reason, and asks the user to report the output of ``command``."""
+def reading_answer(
+    problem: str, command: str, error: type[OverweaveError] = EngineError, *, host: str = ""
+) -> Iterator[None]:
+    """Parse an answer in this context. If that fails, it raises an ``error`` that begins with ``problem``,
+    gives the reason, and asks the user to report the output of ``command``."""
     try:
         yield
     except NONSENSE as e:
-        raise EngineError(
-            f"{senseless}: {type(e).__name__}: {one_line(e, 200)}",
-            hint=f"please report this with the output of {command}",
-        ) from e
+        hint = f"please report this with the output of {command}"
+        raise error(f"{problem}: {reason_of(e)}", host=host, hint=hint) from e
 
 
 def text(value: object) -> str:

@@ -20,6 +20,14 @@ class Question(Generic[T]):
     parse: Callable[[Sequence[Result]], T]
 
 
+def output_of(query: Query) -> Question[str]:
+    return Question((query,), lambda results: results[0].stdout)
+
+
+def success_of(query: Query) -> Question[bool]:
+    return Question((query,), lambda results: results[0].ok)
+
+
 class Answers:
     """``answers[question]`` is the parsed answer. Getting it raises the errors of the question's parser."""
 

@@ -44,7 +44,7 @@ _LOOKUPS = """\
 export LC_ALL=C
 family=$1 words=$2 port=$3
 shift 3
-[ "$port" ] && ip "$family" rule show | grep -qE ' (ipproto|dport) ' && words="$words $port"
+[ ! "$port" ] || case $(ip "$family" rule show) in *" ipproto "* | *" dport "*) words="$words $port" ;; esac
 printf "route get %s $words\\n" "$@" | ip "$family" -json -force -batch - |
   sed 's/"dst":"[0-9a-f.:]*",//' | uniq -c
 """
@@ -52,7 +52,7 @@ printf "route get %s $words\\n" "$@" | ip "$family" -json -force -batch - |
 _TUNNELS = """\
 cd /sys/class/net || exit 0
 grep -LxE '1|32|772' -- */type
-ls -d -- */tun_flags
+for flags in */tun_flags; do [ ! -e "$flags" ] || echo "$flags"; done
 """
 # Not JSON, so that grep can leave out routes to single addresses: a VPN has one for each peer.
 _POLICY_ROUTES = "ip -4 -oneline route show table all | grep -E -m 1000 '^[0-9.]+/.* table '"

@@ -14,7 +14,7 @@ from overweave.core.printable import one_line
 from overweave.remote.packages import OWN as OWN_PACKAGES
 
 from .boot_unit import file_queries, files_there
-from .parsing import ipv4, number, properties
+from .parsing import ipv4, number, properties, table
 from .question import Question
 from .tunnel_detour import Detour, parse_detour
 from .tunnel_files import Entry, Routes, Settings, parse_entries, parse_routes, parse_settings
@@ -125,7 +125,7 @@ def parse_key(text: str) -> str:
 class TunnelPeer:
     """Another host, as WireGuard knows it here. ``key`` is its public key. ``endpoint`` is the ADDRESS:PORT
     to which packets go, "" while that is unknown. ``handshake``: when the last one was, in seconds since
-    1970, 0 for never. ``keepalive``: the seconds between packets that keep the way open, 0 for none."""
+    1970, 0 for never. ``keepalive``: the seconds between keepalives, 0 for none."""
 
     key: str
     endpoint: str
@@ -248,7 +248,7 @@ QUESTION = Question(QUERIES, parse_tunnel)
 
 
 def _parse_tools(text: str) -> Tools:
-    words = dict(line.partition(" ")[::2] for line in text.splitlines())
+    words = table(text)
     return Tools(
         "wg" in words,
         "kernel" in words,

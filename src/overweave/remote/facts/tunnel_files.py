@@ -49,7 +49,7 @@ class Entry:
 
     ``host`` is its name, which only people read. ``key`` is its public key, "" while nobody knows it.
     ``endpoint`` is the HOST:PORT to which packets go, "" if the other host begins. ``allowed`` has the
-    addresses in the tunnel that are reached through it. ``begins``: this host begins, and keeps the way open.
+    addresses in the tunnel that are reached through it. ``begins``: this host begins, with keepalives.
     ``kept`` has the address by which the overlay knows each of ``allowed``, if any of them differs.
     """
 

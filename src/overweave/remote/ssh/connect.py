@@ -15,7 +15,7 @@ from .agent import USUAL, Agent
 from .connection import Connection
 from .errors import connection_problem
 from .host_keys import trust
-from .jump_hosts import JumpHosts, way_to
+from .jump_hosts import JumpHosts, gateway_of
 from .settings import with_settings
 from .transport import Dropped, OrderedTransport
 
@@ -49,28 +49,28 @@ class Connector:
         host, access = self._host, self._host.access
         connection = connection_to(host, self._config)
         self._trust(connection, host.name)
-        way = self._jump_hosts.connect(
+        gateway = self._jump_hosts.connect(
             connection.gateway,
             (access.known_hosts, access.more_known_hosts, access.jump and (access.key, access.more_keys)),
             self._connect_jump_host,
         )
-        connection.gateway = way
-        with self._jump_hosts.turn(way):
+        connection.gateway = gateway
+        with self._jump_hosts.turn(gateway):
             self._log_in(connection, host.name)
         return connection
 
     def _connect_jump_host(self, connection: fabric.Connection) -> None:
         name = f"jump host {connection.original_host}"
-        self._trust(connection, name, on_the_way=True)
+        self._trust(connection, name, is_jump_host=True)
         self._log_in(connection, name)
 
-    def _trust(self, connection: fabric.Connection, name: str, *, on_the_way: bool = False) -> None:
+    def _trust(self, connection: fabric.Connection, name: str, *, is_jump_host: bool = False) -> None:
         access = self._host.access
         # The first key of a jump host is never accepted without a question.
-        learns = access.key_learnt and not on_the_way
+        learns = access.key_learnt and not is_jump_host
         try:
             files = [access.known_hosts, *access.more_known_hosts] if access.known_hosts else []
-            trust(connection, files, accept_new=self._accept_new or learns, on_the_way=on_the_way)
+            trust(connection, files, accept_new=self._accept_new or learns, is_jump_host=is_jump_host)
         except HostKeyProblem as e:
             e.host = name
             raise
@@ -116,7 +116,7 @@ def connection_to(host: Host, config: fabric.Config) -> fabric.Connection:
     elif access.jump or access.ssh_config:
         # The ssh configuration was read before, and knows this host by another name.
         connection.ssh_config["proxyjump"] = access.jump or NO_JUMP
-    connection.gateway = jump = way_to(connection)
+    connection.gateway = jump = gateway_of(connection)
     while isinstance(jump, fabric.Connection):
         jump.connect_kwargs = {**jump.connect_kwargs, "transport_factory": OrderedTransport}
         if access.jump and access.key:

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 
 import paramiko
 
+from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
 
 CHUNK = 1 << 16
@@ -17,6 +18,8 @@ OUTPUT_LIMIT = 8 << 20
 the operator's memory at once."""
 KILLED = -1
 """The status of a command that has no exit code."""
+BROKEN = (paramiko.SSHException, EOFError, OSError)
+"""The errors of a channel or connection that has broken."""
 
 Check = Callable[[], None]
 """Called several times a second during a wait. It ends the wait by raising."""
@@ -41,6 +44,18 @@ def unless_ended(channel: paramiko.Channel) -> Iterator[None]:
     except OSError:
         if not (channel.closed and channel.eof_received):
             raise
+
+
+@contextmanager
+def closed_on_error(channel: paramiko.Channel, ours: Callable[[Exception], OverweaveError]) -> Iterator[None]:
+    """Close the channel if the block fails. ``ours`` translates an error of `BROKEN`."""
+    try:
+        yield
+    except (OverweaveError, *BROKEN) as e:
+        channel.close()
+        if isinstance(e, OverweaveError):
+            raise
+        raise ours(e) from e
 
 
 def exchange(channel: paramiko.Channel, stdin: bytes, check: Check) -> Ended:

@@ -16,26 +16,20 @@ import fabric
 import paramiko
 
 from overweave.core.command import Change, Command, Query, Result, Secret
-from overweave.core.errors import (
-    CommandFailed,
-    ConnectionProblem,
-    OverweaveError,
-    SudoProblem,
-)
+from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError, SudoProblem
 from overweave.core.model import Host
 from overweave.core.parallel import Cancel
 from overweave.core.printable import one_line
 from overweave.core.protocols import Engine, Record, Recorder, Stream, unrecorded
 
 from .connect import CONNECT_SECONDS, Connector
-from .docker_socket import NO_WAY, SOCKET, WAY_OR_END, dial_line
-from .exchange import KILLED, Check, Ended, EndlessOutput, exchange, unless_ended
+from .exchange import BROKEN, KILLED, Check, Ended, EndlessOutput, closed_on_error, exchange, unless_ended
 from .jump_hosts import JumpHosts
 from .local_port import local_port
 from .login_noise import AfterMark, before_mark, make_mark
 from .ports import Ports
 from .questions import Questions
-from .relays import INSTALL_PERL, last_line
+from .relays import INSTALL_PERL, NO_ENGINE_RELAY, REQUIRE_ENGINE_RELAY, SOCKET, dial_line, last_line
 from .runner import Runner
 from .sessions import Sessions
 from .sudo import WITH_PASSWORD, become_root
@@ -108,7 +102,7 @@ class SshHost:
         started = time.monotonic()
         self._connection = connection = self._connect()
         address = f"{connection.user}@{connection.host} port {connection.port}"
-        self._note(f"connect to {address}", started, "connected")
+        self._record_call(f"connect to {address}", started, "connected")
         if connection.user != "root":
             self._become_root(connection.user)
 
@@ -122,11 +116,7 @@ class SshHost:
         self._connected()
 
     def forward(self, port: int, remote_port: int) -> AbstractContextManager[int]:
-        """Forward a port of this machine's loopback to the host's, and return its number. 0 chooses a free
-        one.
-
-        Raises `UsageError` if the local port is taken.
-        """
+        """Forward a port of this machine's loopback to the host's: see `local_port`."""
         return local_port(port, lambda: self.stream("127.0.0.1", remote_port))
 
     def ask(self, *queries: Query) -> tuple[Result, ...]:
@@ -155,26 +145,20 @@ class SshHost:
         started = time.monotonic()
         channel = self._execute(command)
         stream = AfterMark(channel, self._mark, self._odd_shell)
-        try:
+        with closed_on_error(channel, lambda error: self._broke_off(command)):
             # If the stream closed before the shell has printed its mark, the shell would end with an error.
             channel.settimeout(CONNECT_SECONDS)
             stream.await_mark()
             channel.settimeout(None)
             with unless_ended(channel):
                 channel.sendall(command.stdin_bytes())
-        except OverweaveError:
-            channel.close()
-            raise
-        except (paramiko.SSHException, EOFError, OSError) as e:
-            channel.close()
-            raise self._broke_off(command) from e
-        self._note(f"$ {command.shell()}", started, "started, and stays connected")
+        self._record_call(f"$ {command.shell()}", started, "started, and stays connected")
         return stream
 
     def stream(self, address: str, port: int) -> Stream:
         return self._ports.stream(address, port)
 
-    def _note(self, what: str, started: float, outcome: str, output: str = "") -> None:
+    def _record_call(self, what: str, started: float, outcome: str, output: str = "") -> None:
         if self._given_password:
             output = output.replace(self._given_password.reveal(), str(self._given_password))
         self._record(Record(self._host.name, what, time.monotonic() - started, outcome, output))
@@ -188,7 +172,7 @@ class SshHost:
         return self._connection
 
     def _gone(self) -> ConnectionProblem:
-        self._note_end()
+        self._record_end()
         return ConnectionProblem(
             "the ssh connection is gone", host=self._host.name, hint="run the same command again"
         )
@@ -210,7 +194,7 @@ class SshHost:
             if password:
                 with unless_ended(channel):
                     channel.sendall(f"{password.reveal()}\n".encode())
-        except (paramiko.SSHException, EOFError, OSError) as e:
+        except BROKEN as e:
             if channel is not None:
                 channel.close()
             if not self._is_connected():
@@ -233,16 +217,16 @@ class SshHost:
 
     def _dial_engine(self) -> Stream:
         mark = Command(("printf", MARKED, self._mark)).shell()
-        line = f"{WAY_OR_END}; {mark}; {dial_line(self._sudo)}"
+        line = f"{REQUIRE_ENGINE_RELAY}; {mark}; {dial_line(self._sudo)}"
         channel = self._session(line, f"dial {SOCKET}", password=self._password)
         self._dialed = [*(c for c in self._dialed if not c.closed), channel]
         return AfterMark(channel, self._mark, self._no_engine)
 
     def _no_engine(self, said: bytes) -> ConnectionProblem:
-        if last_line(said) != NO_WAY:
+        if last_line(said) != NO_ENGINE_RELAY:
             return self._odd_shell(said)
         return ConnectionProblem(
-            f"cannot reach its engine's socket: {NO_WAY}", host=self._host.name, hint=INSTALL_PERL
+            f"cannot reach its engine's socket: {NO_ENGINE_RELAY}", host=self._host.name, hint=INSTALL_PERL
         )
 
     def _break_off(self) -> None:
@@ -279,7 +263,7 @@ class SshHost:
                 finally:
                     if isinstance(command.stdin, Secret) and command.stdin.reveal():
                         output = output.replace(command.stdin.reveal(), str(command.stdin))
-                    self._note(
+                    self._record_call(
                         f"$ {questions.shown if questions else command.shell()}", started, outcome, output
                     )
                 yield result
@@ -291,7 +275,7 @@ class SshHost:
             ended = next(by_runner, None) or self._by_session(command, check, as_user=as_user)
         except EndlessOutput:
             raise CommandFailed(str(command), 0, "its output has no end", host=self._host.name) from None
-        except (paramiko.SSHException, EOFError, OSError) as e:
+        except BROKEN as e:
             raise self._broke_off(command) from e
         if ended.status == KILLED:
             raise CommandFailed(str(command), 128, "killed by a signal", host=self._host.name)
@@ -337,7 +321,7 @@ class SshHost:
             hint=f"`chsh -s /bin/sh {user}` on the host, or connect as another user",
         )
 
-    def _note_end(self) -> None:
+    def _record_end(self) -> None:
         """Record what ended the connection."""
         transport: OrderedTransport | None = self._connection.transport if self._connection else None
         error = transport.get_exception() if transport is not None else None
@@ -351,7 +335,7 @@ class SshHost:
 
     def _broke_off(self, command: Command) -> ConnectionProblem:
         if not self._is_connected():
-            self._note_end()
+            self._record_end()
         return ConnectionProblem(
             f"the ssh connection broke off during `{command}`",
             host=self._host.name,

@@ -40,21 +40,21 @@ def _open_to(do: str) -> str:
     return f"who runs this, uid {os.getuid()}, has to be able to {do} it"
 
 
-def trust(connection: Connection, chosen: Sequence[Path], *, accept_new: bool, on_the_way: bool) -> None:
+def trust(connection: Connection, chosen: Sequence[Path], *, accept_new: bool, is_jump_host: bool) -> None:
     """Let a connection check its host's key with the files that the user has ``chosen``, or else with those
-    of ssh. For a jump host, which is ``on_the_way``, both count.
+    of ssh. For a jump host, both count.
 
     Raises `HostKeyProblem` if a file can't be read.
     """
     usual = known_hosts_files(connection.ssh_config)
-    files = [*chosen, *(usual if on_the_way or not chosen else [])]
+    files = [*chosen, *(usual if is_jump_host or not chosen else [])]
     entries: list[Entry] = []
     for path in files:
         try:
             entries += known_hosts.read(path)
         except OSError as e:
             # As with ssh, one of several may be missing.
-            only_chosen = [path] == [*chosen] and not on_the_way
+            only_chosen = [path] == [*chosen] and not is_jump_host
             if isinstance(e, FileNotFoundError) and (accept_new or not only_chosen):
                 continue
             raise HostKeyProblem(

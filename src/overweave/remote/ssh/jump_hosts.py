@@ -1,7 +1,7 @@
-"""Finds the way to a host behind others: jump hosts, which a run connects only once, or a ProxyCommand.
+"""Finds the path to a host behind others: jump hosts, which a run connects only once, or a ProxyCommand.
 
 While more than ten connections are logging in, sshd drops new ones at random (`MaxStartups 10:30:100`). So a
-jump host gets one connection, whose channels carry those to all hosts behind it.
+jump host gets one connection, whose channels forward those to all hosts behind it.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from .settings import with_settings
 COMMANDS = 8
 """How many connections through ProxyCommands log in at a time. All may lead to one sshd."""
 
-Way: TypeAlias = fabric.Connection | str | None
+Gateway: TypeAlias = fabric.Connection | str | None
 """The last jump host before a host, a ProxyCommand, or None for a direct connection."""
 
 
-def way_to(connection: fabric.Connection, beyond: tuple[Hashable, ...] = ()) -> Way:
-    """The way that ssh's configuration names, or else Fabric's.
+def gateway_of(connection: fabric.Connection, beyond: tuple[Hashable, ...] = ()) -> Gateway:
+    """The gateway that ssh's configuration names, or else Fabric's.
 
     ``beyond`` are the hosts that this connection leads to: by `Host *`, a jump host may be behind itself.
     """
@@ -38,16 +38,16 @@ def way_to(connection: fabric.Connection, beyond: tuple[Hashable, ...] = ()) -> 
     if jumps.lower() == "none":
         return None
     beyond = (*beyond, _place(connection))
-    way: Way = None
-    # ssh visits them in this order. Fabric takes them the other way round.
+    gateway: Gateway = None
+    # ssh visits them in this order. Fabric takes them in reverse.
     for name in jumps.split(","):
         parts = derive_shorthand(name.strip().removeprefix("ssh://"))
         jump = Connection(**parts, config=with_settings(connection.config, parts["user"], parts["port"]))
         if _place(jump) in beyond:
             return None
-        jump.gateway = way or way_to(jump, beyond)
-        way = jump
-    return way
+        jump.gateway = gateway or gateway_of(jump, beyond)
+        gateway = jump
+    return gateway
 
 
 def _place(connection: fabric.Connection) -> tuple[str, int]:
@@ -62,37 +62,39 @@ class JumpHosts:
         self._connections: dict[Hashable, Future[fabric.Connection]] = {}
         self._commands = threading.BoundedSemaphore(COMMANDS)
 
-    def connect(self, way: Way, access: Hashable, connect_one: Callable[[fabric.Connection], None]) -> Way:
-        """Connect the jump hosts on a way, unless they are connected already.
+    def connect(
+        self, gateway: Gateway, access: Hashable, connect_one: Callable[[fabric.Connection], None]
+    ) -> Gateway:
+        """Connect the jump hosts up to a gateway, unless they are connected already.
 
         The first caller connects, and the others wait for the result, even if it is an error. Callers with
         different ``access`` don't share a connection.
         """
-        if not isinstance(way, fabric.Connection):
-            return way
-        way.gateway = self.connect(way.gateway, access, connect_one)
-        before = id(way.gateway) if isinstance(way.gateway, fabric.Connection) else way.gateway
-        key = (way.user, *_place(way), before, access)
+        if not isinstance(gateway, fabric.Connection):
+            return gateway
+        gateway.gateway = self.connect(gateway.gateway, access, connect_one)
+        before = id(gateway.gateway) if isinstance(gateway.gateway, fabric.Connection) else gateway.gateway
+        key = (gateway.user, *_place(gateway), before, access)
         with self._lock:
             is_first = key not in self._connections
             connection = self._connections.setdefault(key, Future())
         if is_first:
             try:
-                connect_one(way)
+                connect_one(gateway)
             except BaseException as e:
                 connection.set_exception(e)
             else:
-                connection.set_result(way)
+                connection.set_result(gateway)
         return connection.result()
 
     @contextlib.contextmanager
-    def turn(self, way: Way) -> Iterator[None]:
-        """Wait until a connection that goes this way may log in."""
-        with self._commands if isinstance(way, str) else contextlib.nullcontext():
+    def turn(self, gateway: Gateway) -> Iterator[None]:
+        """Wait until a connection through this gateway may log in."""
+        with self._commands if isinstance(gateway, str) else contextlib.nullcontext():
             yield
 
     def close(self) -> None:
-        """Close the connections, the last jump host on each way first."""
+        """Close the connections, the last jump host of each path first."""
         with self._lock:
             connections, self._connections = [*self._connections.values()], {}
         for connection in reversed(connections):

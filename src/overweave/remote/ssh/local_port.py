@@ -27,15 +27,15 @@ def local_port(port: int, connect: Callable[[], Stream]) -> Iterator[int]:
     Raises `UsageError` if the port is taken.
     """
 
-    class Carry(BaseRequestHandler):
+    class Forward(BaseRequestHandler):
         def handle(self) -> None:
             # If nothing listens on the host, the local end closes, as it would there.
             with contextlib.suppress(OverweaveError), contextlib.closing(connect()) as stream:
                 stream.settimeout(None)
-                _carry(self.request, stream)
+                _forward(self.request, stream)
 
     try:
-        server = _Server(("127.0.0.1", port), Carry)
+        server = _Server(("127.0.0.1", port), Forward)
     except OSError as e:
         raise UsageError(
             f"local port {port}: {e.strerror}", hint="choose another with --port, or none"
@@ -48,7 +48,7 @@ def local_port(port: int, connect: Callable[[], Stream]) -> Iterator[int]:
             server.shutdown()
 
 
-def _carry(local: socket.socket, stream: Stream) -> None:
+def _forward(local: socket.socket, stream: Stream) -> None:
     """Forward data in both directions until either end hangs up."""
 
     def up() -> None:

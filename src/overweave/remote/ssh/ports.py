@@ -6,10 +6,11 @@ from collections.abc import Callable
 
 import paramiko
 
-from overweave.core.errors import ConnectionProblem, NoWayToPorts, OverweaveError
+from overweave.core.errors import ConnectionProblem, NoWayToPorts
 from overweave.core.protocols import Stream
 
 from .connect import CONNECT_SECONDS
+from .exchange import BROKEN, closed_on_error
 from .login_noise import AfterMark
 from .relays import INSTALL_PERL, NO_RELAY, last_line, port_line
 from .transport import PROHIBITED, NotOpened
@@ -38,7 +39,7 @@ class Ports:
                 channel: paramiko.Channel = transport.open_channel(
                     "direct-tcpip", (address, port), ("127.0.0.1", 0), timeout=CONNECT_SECONDS
                 )
-            except (paramiko.SSHException, EOFError, OSError) as e:
+            except BROKEN as e:
                 if not isinstance(e, NotOpened) or e.code != PROHIBITED:
                     raise self._no_port(address, port, str(e)) from e
                 # Hardened hosts have `AllowTcpForwarding no`.
@@ -53,14 +54,8 @@ class Ports:
         channel = self._session(port_line(self._mark, address, port), f"connect to {address} port {port}")
         channel.settimeout(CONNECT_SECONDS)
         stream = AfterMark(channel, self._mark, lambda said: self._no_port(address, port, last_line(said)))
-        try:
+        with closed_on_error(channel, lambda error: self._no_port(address, port, str(error))):
             stream.await_mark()
-        except OverweaveError:
-            channel.close()
-            raise
-        except (paramiko.SSHException, EOFError, OSError) as e:
-            channel.close()
-            raise self._no_port(address, port, str(e)) from e
         return stream
 
     def _no_port(self, address: str, port: int, reason: str) -> ConnectionProblem:

@@ -51,7 +51,7 @@ class Questions:
 
 
 def _line(query: Query) -> str:
-    """A look at a host has seventy queries, and starting programs is most of what it costs."""
+    """A host's facts take seventy queries, and starting programs is most of what it costs."""
     match query.words:
         case ("sh", "-c", text, "sh", *arguments):
             line = f"({Command(('set', '--', *arguments)).shell()}; {text}\n)"

@@ -1,4 +1,5 @@
-"""Programs on a host that forward a connection between an ssh session and a socket there."""
+"""Programs on a host that forward a connection between an ssh session and a socket there: a TCP port, or
+the engine's (docs/contributing/decisions.md says why)."""
 
 from __future__ import annotations
 
@@ -23,12 +24,29 @@ wait -n
 kill $(jobs -p) 2> /dev/null
 """
 """The relay to a port where there is no Perl. It needs no Python either: it runs before that is installed."""
+SOCKET = "/var/run/docker.sock"
+"""The socket of the host's own engine, whatever DOCKER_HOST or a context say."""
+CLI = ("docker", "-H", f"unix://{SOCKET}", "system", "dial-stdio")
+NO_ENGINE_RELAY = "the host has neither Perl nor the docker CLI"
+REQUIRE_ENGINE_RELAY = f"test -x {PERL} || command -v docker > /dev/null || exec echo {NO_ENGINE_RELAY}"
+"""A command for a POSIX shell. It ends the shell with `NO_ENGINE_RELAY` if `dial_line` would find no program."""
 
 
 @cache
 def relay(name: str) -> str:
-    """The text of a relay: its own way to connect, and the part that all share."""
+    """The text of a relay: its own part that connects, and the part that all share."""
     return script(name) + script("carry.pl")
+
+
+@cache
+def dial_line(sudo: tuple[str, ...] = ()) -> str:
+    """A line for a POSIX shell. ``sudo`` are the words that run a command as root.
+
+    The command connects to the engine, by the docker CLI if the host has no Perl, and ends when the engine
+    hangs up. If nobody listens, it ends at once and prints nothing on standard output.
+    """
+    ours = Command((*sudo, PERL, "-e", relay(TO_ENGINE), SOCKET, *CLI))
+    return f"test -x {PERL} && exec {ours.shell()}; exec {Command((*sudo, *CLI)).shell()}"
 
 
 def port_line(mark: str, address: str, port: int) -> str:

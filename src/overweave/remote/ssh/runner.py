@@ -16,7 +16,7 @@ import paramiko
 from overweave.core.command import Command
 from overweave.core.render import script
 
-from .exchange import CHUNK, KILLED, OUTPUT_LIMIT, TICK_SECONDS, Check, Ended, EndlessOutput
+from .exchange import BROKEN, CHUNK, KILLED, OUTPUT_LIMIT, TICK_SECONDS, Check, Ended, EndlessOutput
 from .login_noise import NOISE_LIMIT, before_mark
 from .relays import PERL
 
@@ -84,7 +84,7 @@ class Runner:
     def _close(self) -> None:
         channel, self._channel = self._channel, None
         if channel:
-            with suppress(paramiko.SSHException, EOFError, OSError):
+            with suppress(*BROKEN):
                 channel.close()
 
 

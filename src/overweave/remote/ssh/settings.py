@@ -30,7 +30,7 @@ def with_settings(
     config: fabric.Config, user: str | None, port: int | None, configuration: str = ""
 ) -> fabric.Config:
     """A copy of a configuration that asks ssh about a host whose ``user`` and ``port`` may be given already.
-    ``configuration`` is the text that ssh reads for this host and those on the way to it, instead of its
+    ``configuration`` is the text that ssh reads for this host and its jump hosts, instead of its
     files. If there is no program `ssh`, paramiko reads these."""
     refuse_for_shells(user or "")
     known = config.base_ssh_config

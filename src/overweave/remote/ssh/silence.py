@@ -47,10 +47,10 @@ class Watched:
         self.beneath = beneath
         self._pipes = _Pipes(beneath) if isinstance(beneath, paramiko.ProxyCommand) else None
         self._seconds = seconds
-        self._patience = 0.0
+        self._timeout = 0.0
         self._quiet = self._stuck = 0.0
         self._asked = 0
-        self._hurried = READS_OF_A_LOGIN
+        self._quick_acks = READS_OF_A_LOGIN
         self._ask: Callable[[], None] | None = None
         self.first_words = b""
         """The first bytes from the other end, or those of a ProxyCommand that ends without any."""
@@ -60,7 +60,7 @@ class Watched:
         self._quiet, self._asked, self._ask = 0.0, 0, ask
 
     def settimeout(self, seconds: float | None) -> None:
-        self._patience = seconds or 0.0
+        self._timeout = seconds or 0.0
         self.beneath.settimeout(seconds)
 
     def recv(self, size: int) -> bytes:
@@ -82,7 +82,7 @@ class Watched:
         try:
             sent: int = (self._pipes or self.beneath).send(data)
         except TimeoutError:
-            self._stuck += self._patience
+            self._stuck += self._timeout
             if self._stuck >= self._seconds:
                 raise Silence(f"nothing could be sent for {self._seconds:g} s") from None
             raise
@@ -102,15 +102,15 @@ class Watched:
     def _acknowledge_at_once(self) -> None:
         """Until its first session, sshd holds a second message back until the first is acknowledged, which
         Linux delays by 40 ms. The kernel forgets this option again and again."""
-        if self._hurried and isinstance(self.beneath, socket.socket) and hasattr(socket, "TCP_QUICKACK"):
-            self._hurried -= 1
+        if self._quick_acks and isinstance(self.beneath, socket.socket) and hasattr(socket, "TCP_QUICKACK"):
+            self._quick_acks -= 1
             with contextlib.suppress(OSError):
                 self.beneath.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
     def _nothing_came(self) -> None:
         if self._ask is None:
             return
-        self._quiet += self._patience
+        self._quiet += self._timeout
         if self._quiet >= self._seconds:
             raise Silence(f"no answer for {self._seconds:g} s") from None
         if self._quiet >= (self._asked + 1) * self._seconds / QUESTIONS:

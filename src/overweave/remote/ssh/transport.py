@@ -61,7 +61,7 @@ class _Channels(ChannelMap):
 
 class OrderedTransport(paramiko.Transport):
     _channel_handler_table: ClassVar = paramiko.Transport._channel_handler_table | HANDLERS  # type: ignore[attr-defined]
-    # paramiko has GCM last, behind 3DES. It needs no second pass over the data for a MAC.
+    # paramiko has GCM last, after 3DES. It needs no second pass over the data for a MAC.
     _preferred_ciphers = tuple(sorted(CIPHERS, key=lambda name: "gcm" not in name))
 
     last_words = ""
@@ -88,7 +88,7 @@ class OrderedTransport(paramiko.Transport):
 
     def close(self) -> None:
         if isinstance(sock := self._watched.beneath, socket.socket):
-            # Else this waits for paramiko's thread, which looks every 0.1 s.
+            # Else this waits for paramiko's thread, which checks every 0.1 s.
             with suppress(OSError):
                 sock.shutdown(socket.SHUT_RDWR)
         super().close()

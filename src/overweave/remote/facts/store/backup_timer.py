@@ -22,7 +22,7 @@ SCRIPT = f"{FOLDER}/save-store.sh"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 SERVICE_FILE = f"/etc/systemd/system/{SERVICE}"
 FILES = (SCRIPT, UNIT_FILE, SERVICE_FILE)
-LOOK = """\
+_SCRIPT = """\
 [ -e "$1" ] || exit 0
 date +%s
 folder=$(sed -n 's|^ExecStart=/bin/sh [^ ]* \\([^ ]*\\) .*|\\1|p' "$1")
@@ -33,7 +33,7 @@ systemctl show "$@" -p UnitFileState,ActiveState,LastTriggerUSec,InactiveEnterTi
 """
 """Each program takes time, so the script ends at once on most hosts, which have no server of the store."""
 
-QUERIES = (query_script(LOOK, SERVICE_FILE, NAME, UNIT, SERVICE), *file_queries(FILES))
+QUERIES = (query_script(_SCRIPT, SERVICE_FILE, NAME, UNIT, SERVICE), *file_queries(FILES))
 
 
 @frozen

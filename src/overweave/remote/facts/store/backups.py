@@ -23,7 +23,7 @@ LIST = """\
 cd "$1" 2>/dev/null || exit 0
 ls | grep -E "^$2\\$" | sort -r | head -n "$3" | xargs -r stat -c '%s %n'
 """
-PATIENCE = 30.0
+SILENCE_SECONDS = 30.0
 """How many seconds a host may be silent while it sends a backup."""
 
 
@@ -73,7 +73,7 @@ def fetch(reader: Reader, folder: str, name: str) -> bytes:
     and `ConnectionProblem`."""
     data = bytearray()
     with closing(reader.start(query("cat", f"{folder}/{name}"))) as stream:
-        stream.settimeout(PATIENCE)
+        stream.settimeout(SILENCE_SECONDS)
         try:
             while chunk := stream.recv(1 << 16):
                 data += chunk

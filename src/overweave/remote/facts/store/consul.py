@@ -6,15 +6,15 @@ None of it is trusted, like everything from a host.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
 
 from overweave.core.errors import StoreError
 from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.core.protocols import Json
 from overweave.core.store_protocols import ClusterStore
-from overweave.remote.facts.parsing import LARGEST, NONSENSE, text
+from overweave.remote.facts.parsing import LARGEST, reading_answer, text
 
 from .records import NODES
 
@@ -24,7 +24,6 @@ STATES = {0: "none", ALIVE: "alive", 2: "leaving", LEFT: "left", 4: "failed"}
 UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 PART = r"(\d{1,9}(?:\.\d{1,9})?)(ns|us|µs|ms|s|m|h)"
 DURATION = re.compile(f"(?:{PART})+")
-T = TypeVar("T")
 
 
 @frozen
@@ -104,31 +103,39 @@ class Node:
 
 
 def agent(store: ClusterStore) -> Agent:
-    return _parse(_agent, store.agent(), "what an agent says of itself")
+    with _reading("what an agent says of itself"):
+        return _agent(store.agent())
 
 
 def members(store: ClusterStore) -> tuple[Member, ...]:
-    return tuple(_parse(_member, raw, "a member") for raw in store.members())
+    with _reading("a member"):
+        return tuple(map(_member, store.members()))
 
 
 def peers(store: ClusterStore) -> tuple[Peer, ...]:
-    return tuple(_parse(_peer, raw, "a server") for raw in store.servers())
+    return _peers(store.servers())
 
 
 def peers_as_known(store: ClusterStore) -> tuple[Peer, ...]:
     """Like `peers`, but from the configuration of the server that is asked. This works without a leader."""
-    return tuple(_parse(_peer, raw, "a server") for raw in store.servers_as_known())
+    return _peers(store.servers_as_known())
 
 
 def nodes(store: ClusterStore) -> tuple[Node, ...]:
-    return tuple(_parse(_node, raw, "a node of the catalog") for raw in store.catalog())
+    with _reading("a node of the catalog"):
+        return tuple(
+            Node(text(raw.get("ID") or ""), text(raw["Node"]), text(raw.get("Address") or ""))
+            for raw in store.catalog()
+        )
 
 
 def leases(store: ClusterStore) -> tuple[Lease, ...]:
-    engines = {id_: key.removeprefix(NODES) for key, id_ in store.holders(NODES).items()}
-    return tuple(
-        _parse(lambda session: _lease(session, engines), raw, "a session") for raw in store.sessions()
-    )
+    engines = {id_: one_line(key.removeprefix(NODES), 100) for key, id_ in store.holders(NODES).items()}
+    with _reading("a session"):
+        return tuple(
+            Lease(text(raw["ID"]), engines.get(raw["ID"], ""), text(raw["Node"]), text(raw.get("TTL") or ""))
+            for raw in store.sessions()
+        )
 
 
 def seconds_of(duration: str) -> float | None:
@@ -155,14 +162,8 @@ def stale_nodes(known: Sequence[Node], agents: Sequence[Member]) -> list[Member]
     ]
 
 
-def _parse(make: Callable[[Json], T], raw: Json, what: str) -> T:
-    try:
-        return make(raw)
-    except NONSENSE as e:
-        raise StoreError(
-            f"the store's answer can't be read: {what}: {type(e).__name__}: {one_line(e, 200)}",
-            hint="please report this with the output of `docker logs consul`",
-        ) from e
+def _reading(what: str) -> AbstractContextManager[None]:
+    return reading_answer(f"the store's answer can't be read: {what}", "`docker logs consul`", StoreError)
 
 
 def _member(raw: Json) -> Member:
@@ -178,17 +179,12 @@ def _member(raw: Json) -> Member:
     )
 
 
-def _peer(raw: Json) -> Peer:
-    return Peer(text(raw["ID"]), text(raw["Address"]), raw["Leader"] is True, raw["Voter"] is True)
-
-
-def _node(raw: Json) -> Node:
-    return Node(text(raw.get("ID") or ""), text(raw["Node"]), text(raw.get("Address") or ""))
-
-
-def _lease(raw: Json, engines: Mapping[str, str]) -> Lease:
-    id_ = text(raw["ID"])
-    return Lease(id_, one_line(engines.get(id_, ""), 100), text(raw["Node"]), text(raw.get("TTL") or ""))
+def _peers(servers: list[Json]) -> tuple[Peer, ...]:
+    with _reading("a server"):
+        return tuple(
+            Peer(text(raw["ID"]), text(raw["Address"]), raw["Leader"] is True, raw["Voter"] is True)
+            for raw in servers
+        )
 
 
 def _agent(raw: Json) -> Agent:

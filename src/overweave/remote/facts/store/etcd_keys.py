@@ -14,11 +14,10 @@ from typing import Any
 
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
+from overweave.remote.facts.parsing import NONSENSE, reason_of, whole
 
 LONGEST = 64 << 20
 """The most bytes of the file. The key of an endpoint takes 1 kB."""
-LARGEST = 1 << 63
 
 
 @frozen
@@ -48,7 +47,7 @@ class Keys:
 def of_answer(index: int, node: Any) -> Keys:
     """Read the ``node`` of an answer, None if it has none. Raises `ValueError`, or an error like it, if that
     makes no sense."""
-    return Keys(_number(index), dict(sorted(_leaves(node)) if node else ()))
+    return Keys(whole(index), dict(sorted(_leaves(node)) if node else ()))
 
 
 def pack(keys: Keys) -> bytes:
@@ -62,10 +61,9 @@ def unpack(data: bytes) -> Keys:
     try:
         document = json.loads(data)
         kept = {_key(key): _kept(saved, "created", "modified") for key, saved in document["keys"].items()}
-        return Keys(_number(document["index"]), kept)
-    except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as e:
-        why = f"{type(e).__name__}: {one_line(e, 200)}"
-        raise UsageError(f"the keys in the backup make no sense: {why}") from e
+        return Keys(whole(document["index"]), kept)
+    except NONSENSE as e:
+        raise UsageError(f"the keys in the backup make no sense: {reason_of(e)}") from e
 
 
 def _leaves(node: Any) -> Iterator[tuple[str, Kept]]:
@@ -79,18 +77,10 @@ def _kept(saved: Any, created: str, modified: str) -> Kept:
     value, left = saved.get("value", ""), saved.get("ttl")
     if not isinstance(value, str):
         raise ValueError(f"{value!r:.80} is no value")
-    return Kept(
-        value, _number(saved[created]), _number(saved[modified]), None if left is None else _number(left)
-    )
+    return Kept(value, whole(saved[created]), whole(saved[modified]), None if left is None else whole(left))
 
 
 def _key(key: object) -> str:
     if not isinstance(key, str) or not key or key != key.strip("/"):
         raise ValueError(f"{key!r:.80} is no key")
     return key
-
-
-def _number(value: object) -> int:
-    if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value < LARGEST:
-        raise ValueError(f"{value!r:.80} is no number")
-    return value

@@ -1,4 +1,4 @@
-"""Looks at a Consul that Overweave does not run, as one host sees it, and changes nothing there."""
+"""Inspects a Consul that Overweave does not run, as one host sees it, and changes nothing there."""
 
 from __future__ import annotations
 

@@ -8,13 +8,13 @@ store can change them, so a value that makes no sense is left out and named.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from ipaddress import IPv4Interface, IPv4Network
-from typing import Any
+from typing import Any, TypeVar
 
 from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
-from overweave.remote.facts.parsing import objects, text, whole
+from overweave.remote.facts.parsing import NONSENSE, objects, text, whole
 
 from . import address_mask
 from .address_mask import AddressMask, number_of
@@ -27,6 +27,7 @@ OVERLAYS = f"{ROOT}network/v1.0/overlay/network/"
 SUBNETS = f"{ROOT}network/v1.0/ipam/default/data/GlobalDefault/"
 LONGEST = 1 << 20
 """The most bytes of a value that is parsed. Consul accepts 512 KiB."""
+T = TypeVar("T")
 
 
 @frozen
@@ -92,26 +93,19 @@ def parse_records(tree: Mapping[str, bytes]) -> Records:
     """Read all keys under `ROOT`."""
     unreadable: list[str] = []
 
-    def values(prefix: str, depth: int) -> Iterator[tuple[list[str], Any]]:
+    def parse_all(parse: Callable[[list[str], Any], T], prefix: str, depth: int) -> Iterator[T]:
         for key, value in tree.items():
             parts = key.removeprefix(prefix).strip("/").split("/")
             if not key.startswith(prefix) or len(parts) != depth or not (value or depth > 1):
                 continue
+            named = key
             try:
                 if len(value) > LONGEST:
                     raise ValueError("it is too long")
-                yield parts, json.loads(value)
-            except (ValueError, RecursionError):
-                unreadable.append(one_line(key, 200))
-
-    def parse_all(parse: Any, prefix: str, depth: int) -> list[Any]:
-        parsed = []
-        for parts, value in values(prefix, depth):
-            try:
-                parsed.append(parse(parts, value))
-            except (ValueError, LookupError, TypeError, AttributeError):
-                unreadable.append(one_line(prefix + "/".join(parts), 200))
-        return parsed
+                raw, named = json.loads(value), prefix + "/".join(parts)
+                yield parse(parts, raw)
+            except NONSENSE:
+                unreadable.append(one_line(named, 200))
 
     subnets = dict(parse_all(_subnets, OVERLAYS, 1))
     networks = {

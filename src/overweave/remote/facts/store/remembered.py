@@ -14,17 +14,16 @@ from dataclasses import field
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 
 from overweave.core.command import query_script
-from overweave.core.errors import EngineError, OverweaveError
+from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.model import PROBE_LABEL, SPEC_LABEL, VXLAN_PORT
-from overweave.core.printable import one_line
-from overweave.core.protocols import Json, Reader
+from overweave.core.protocols import Json, Reader, unless_gone
 from overweave.remote.facts import attachments, namespaces
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.machine import root_of
 from overweave.remote.facts.namespaces import Namespace
-from overweave.remote.facts.parsing import NONSENSE, text, text_map, texts
+from overweave.remote.facts.parsing import reading_answer, text, text_map, texts
 
 ID = re.compile(r"[0-9a-f]{64}")
 CREATED = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?Z")
@@ -34,7 +33,7 @@ ANONYMOUS = (
 """Lists the ids of containers that were created without a name. The engine's API does not say this, and their
 peers can't resolve the name that they got."""
 OUTSIDE = "grep -ao 'gateway_[0-9a-f]\\{12\\}' \"$1/network/files/local-kv.db\" | sort -u; true"
-"""Lists the sandboxes that have a way out of their overlays, by the beginning of their ids. It reads the
+"""Lists the sandboxes that have egress from their overlays, by the beginning of their ids. It reads the
 engine's own file, because the engine may not answer about networks while its store is down."""
 
 
@@ -44,7 +43,7 @@ class Joined:
 
     - ``created`` is a time such as ``2026-11-22T02:02:44.648Z``.
     - ``ours``: Overweave created the container.
-    - ``outside``: it has a way out, which a container on internal networks only does not have.
+    - ``outside``: it has egress, which a container that is only on internal networks lacks.
     - ``networks`` is the number of its networks.
     """
 
@@ -97,16 +96,15 @@ def gather_remembered(reader: Reader, host: HostFacts) -> Remembered:
         wanted.query, query_script(ANONYMOUS, root), query_script(OUTSIDE, root)
     )
     spaces = namespaces.all_of_host(listing, wanted.mark, reader.host.name)
-    try:
-        raw = reader.engine.containers()
-        on = {a.network for a in attachments.parse_attachments(raw) if a.running and a.endpoint}
+    problem, commands = "the engine's containers make no sense", "`docker ps -a` and `docker inspect`"
+    with reading_answer(problem, commands, OverweaveError, host=reader.host.name):
+        running = [a for a in attachments.parse_attachments(reader.engine.containers()) if a.running]
+        on = {a.network for a in running if a.endpoint}
         overlays = {id_: subnets for id_ in sorted(on) if (subnets := tuple(segments(spaces, id_)))}
-        names = {
-            a.container for a in attachments.parse_attachments(raw) if a.running and a.network in overlays
-        }
         joined = tuple(
             member
-            for container in _inspected(reader, sorted(names))
+            for name in sorted({a.container for a in running if a.network in overlays})
+            if (container := unless_gone(reader.engine.container, name)) is not None
             for member in parse_places(
                 container,
                 reader.host.name,
@@ -115,12 +113,6 @@ def gather_remembered(reader: Reader, host: HostFacts) -> Remembered:
                 outside=frozenset(outside.stdout.split()),
             )
         )
-    except NONSENSE as e:
-        raise OverweaveError(
-            f"the engine's containers make no sense: {type(e).__name__}: {one_line(e)}",
-            host=reader.host.name,
-            hint="please report this with the output of `docker ps -a` and `docker inspect`",
-        ) from e
     return Remembered(joined, overlays)
 
 
@@ -161,21 +153,12 @@ def parse_places(
         )
 
 
-def _inspected(reader: Reader, names: Iterable[str]) -> Iterator[Json]:
-    for name in names:
-        try:
-            yield reader.engine.container(name)
-        except EngineError as e:
-            # The container was removed in the meantime.
-            if e.status != 404:
-                raise
-
-
 def segments(spaces: Mapping[str, Namespace], network: str) -> Iterator[Segment]:
     """The subnets of an overlay, by its id. They are those with a vxlan device in its newest namespace."""
-    space = namespaces.newest(spaces, network)
-    for link in space.vxlans() if space else ():
-        bridge = space.link(link.master) if space else None
+    if (space := namespaces.newest(spaces, network)) is None:
+        return
+    for link in space.vxlans():
+        bridge = space.link(link.master)
         for address in bridge.addresses if bridge else ():
             ipv4_interface = IPv4Interface(address)
             if link.vni and link.port in (0, VXLAN_PORT):

@@ -17,7 +17,7 @@ UNIT = "overweave-consul.service"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 MADE_FROM = "OVERWEAVE_SPEC"
 """The process has this variable in its environment: a digest of the settings with which it was started."""
-LOOK = """\
+_SCRIPT = """\
 program=$(command -v consul)
 case $program in /*) echo "$program" ;; *) echo ;; esac
 [ -e "$1" ] || [ -d "$2" ] || exit 0
@@ -29,7 +29,7 @@ echo "exe=$(readlink "/proc/$pid/exe")"
 echo
 [ ! -e "$1" ] || head -c "$5" "$1"
 """
-QUERIES = (query_script(LOOK, UNIT_FILE, DATA, UNIT, MADE_FROM, str(LIMIT)),)
+QUERIES = (query_script(_SCRIPT, UNIT_FILE, DATA, UNIT, MADE_FROM, str(LIMIT)),)
 VERSION = query_script("timeout 20 consul version 2>&1 | head -n 1 | head -c 200")
 SAID = re.compile(r"Consul v(\d{1,6}(?:\.\d{1,6}){1,2})")
 PROGRAM = re.compile(r"/[A-Za-z0-9_./+-]{1,200}")

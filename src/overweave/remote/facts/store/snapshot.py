@@ -17,7 +17,7 @@ from typing import Any, BinaryIO
 
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
+from overweave.remote.facts.parsing import NONSENSE, reason_of, whole
 
 META, STATE, SUMS = "meta.json", "state.bin", "SHA256SUMS"
 LONGEST = 32 << 20
@@ -27,18 +27,7 @@ UNPACKED = 512 << 20
 SMALL = 1 << 20
 """The most bytes of a file that is read as a whole."""
 PIECE = 1 << 18
-UNREADABLE = (
-    tarfile.TarError,
-    zlib.error,
-    OSError,
-    EOFError,
-    ValueError,
-    LookupError,
-    TypeError,
-    AttributeError,
-    RecursionError,
-    OverflowError,
-)
+UNREADABLE = (tarfile.TarError, zlib.error, OSError, EOFError, OverflowError, *NONSENSE)
 """The errors that a file may cause that is no snapshot."""
 
 
@@ -57,7 +46,7 @@ def check(file: BinaryIO) -> Snapshot:
     try:
         digests, sums, meta = _contents(file)
     except UNREADABLE as e:
-        raise UsageError(f"it is no Consul snapshot: {type(e).__name__}: {one_line(e, 200)}") from e
+        raise UsageError(f"it is no Consul snapshot: {reason_of(e)}") from e
     for name in (META, STATE):
         if digests.get(name) != sums.get(name) or name not in digests:
             raise UsageError(f"the Consul snapshot is damaged: the checksum of {name} does not fit")
@@ -90,19 +79,13 @@ def _contents(file: BinaryIO) -> tuple[dict[str, str], Mapping[str, str], Snapsh
     meta = json.loads(texts[META])
     # An id such as 2-1016-1763792100123 has the term, the index and the time.
     match = re.fullmatch(r"\d+-\d+-(\d{1,15})", str(meta.get("ID", ""))[:80], re.ASCII)
-    snapshot = Snapshot(_whole(meta["Index"]), _whole(meta["Term"]), int(match[1]) if match else None)
+    snapshot = Snapshot(whole(meta["Index"]), whole(meta["Term"]), int(match[1]) if match else None)
     return digests, _sums(texts[SUMS]), snapshot
 
 
 def _sums(text: bytes) -> dict[str, str]:
     lines = re.findall(r"^([0-9a-f]{64})  (\S+)$", text.decode("ascii"), re.MULTILINE)
     return {name: digest for digest, name in lines}
-
-
-def _whole(value: object) -> int:
-    if not isinstance(value, int) or isinstance(value, bool) or value < 0:
-        raise ValueError(f"{value!r:.80} is no whole number")
-    return value
 
 
 def unpacked(file: BinaryIO) -> Any:
@@ -120,18 +103,17 @@ class _Bounded:
         if not 0 <= size <= SMALL:
             raise ValueError(f"{size} bytes at once")
         data = self._file.read(size)
-        self._within()
+        self._within(self.tell())
         return data
 
     def seek(self, offset: int) -> int:
         # Seeking forward unpacks everything up to there.
-        if offset > UNPACKED:
-            raise ValueError("it unpacks to too much")
+        self._within(offset)
         return self._file.seek(offset)
 
     def tell(self) -> int:
         return self._file.tell()
 
-    def _within(self) -> None:
-        if self._file.tell() > UNPACKED:
+    def _within(self, offset: int) -> None:
+        if offset > UNPACKED:
             raise ValueError("it unpacks to too much")

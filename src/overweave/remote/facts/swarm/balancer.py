@@ -8,9 +8,9 @@ from ipaddress import IPv4Address
 from overweave.core.command import query, query_script
 from overweave.core.frozen import frozen
 from overweave.remote.facts.namespaces import FOLDER
-from overweave.remote.facts.question import Question
+from overweave.remote.facts.question import Question, success_of
 
-HAS_IPVS = Question((query_script("[ -e /proc/net/ip_vs ] || modprobe -n -q ip_vs"),), lambda r: r[0].ok)
+HAS_IPVS = success_of(query_script("[ -e /proc/net/ip_vs ] || modprobe -n -q ip_vs"))
 """The engine loads the module when it makes the first virtual address."""
 GET_IPVS = (
     "run `modprobe ip_vs`, or install a kernel that has it; --endpoint-mode dnsrr and --publish mode=host "
@@ -53,6 +53,6 @@ def parse_balancer(address: str, rules: str, table: str, forwarding: str) -> Bal
         if not line.startswith(" "):
             ours = line.split()[:2] == ["FWM", f"{mark:08X}"]
         # A task that is ending has the weight 0, and gets no new connections.
-        elif ours and (row := re.match(r"  -> ([0-9A-F]{8}):[0-9A-F]{4} {1,9}\w{1,9} {1,9}[1-9]", line)):
-            targets.add(str(IPv4Address(int(row[1], 16))))
+        elif ours and (server := re.match(r"  -> ([0-9A-F]{8}):[0-9A-F]{4} {1,9}\w{1,9} {1,9}[1-9]", line)):
+            targets.add(str(IPv4Address(int(server[1], 16))))
     return Balancer(mark, frozenset(targets), forwarding.strip() != "0")

@@ -15,7 +15,7 @@ from overweave.remote.facts.docker_unit import query_engine_process
 from overweave.remote.facts.parsing import ip
 from overweave.remote.facts.question import Question
 
-LOOK = """\
+_SCRIPT = """\
 # A running engine has this file open. With userns-remap, its folder is inside the data-root.
 root=$(readlink "/proc/$pid/fd/"* 2> /dev/null | sed -n '\\|/volumes/metadata.db$| { s|||p; q; }')
 if [ ! "$root" ]; then
@@ -31,7 +31,7 @@ test ! -e "$file" || {
   head -c 65536 "$file"
 }
 """
-QUERIES = (query_engine_process(LOOK),)
+QUERIES = (query_engine_process(_SCRIPT),)
 RENEWED = 0.8
 """A running engine renews its certificate before this part of its life has passed: at a random moment between
 half of it and this (swarmkit, ca/renewer.go)."""

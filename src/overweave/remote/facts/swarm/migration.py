@@ -1,7 +1,7 @@
 """Reads what a move from a cluster store to a swarm has to keep: a host's overlays, and how its containers
 are connected to them.
 
-During a move, every host has a note about this. An engine without its store knows none of its networks, and a
+During a move, every host has a record of this. An engine without its store knows none of its networks, and a
 container that was disconnected from one has lost its aliases there.
 """
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import field
+from dataclasses import asdict, field
 from typing import Any
 
 from overweave.core.command import query_file
@@ -21,7 +21,7 @@ from overweave.core.protocols import Json, Reader
 from overweave.remote.facts.before import MOVE
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.parsing import NONSENSE, objects, reading_answer, text, text_map
+from overweave.remote.facts.parsing import NONSENSE, objects, reading_answer, reason_of, text, text_map
 
 QUERY = query_file('cat "$1"', MOVE)
 OURS = frozenset({PROBE_LABEL, SPEC_LABEL})
@@ -96,8 +96,8 @@ class MoveNote:
 
     def text(self) -> str:
         note = {
-            "networks": [_to_json(overlay) for overlay in self.networks.values()],
-            "containers": [_to_json(wired) for wired in self.containers.values()],
+            "networks": [asdict(overlay) for overlay in self.networks.values()],
+            "containers": [asdict(wired) for wired in self.containers.values()],
             "drop_in": self.drop_in,
             "managers": self.managers,
         }
@@ -114,7 +114,7 @@ class Moving:
 
 
 def gather_migration(reader: Reader, host: HostFacts) -> Moving:
-    """Raises `EngineError` if an answer makes no sense, and `Refused` if the note can't be read."""
+    """Raises `EngineError` if an answer makes no sense, and `Refused` if its record can't be read."""
     (result,) = reader.ask(QUERY)
     note = _note(result.stdout, host.name)
     engine = host.engine
@@ -171,7 +171,7 @@ def parse_network(raw: Json) -> Overlay:
             for config in objects(ipam.get("Config"))
         ),
         options=text_map(raw.get("Options")),
-        labels={key: _as_it_is(value) for key, value in (raw.get("Labels") or {}).items()},
+        labels={key: _verbatim(value) for key, value in (raw.get("Labels") or {}).items()},
         internal=raw.get("Internal") is True,
         ipv6=raw.get("EnableIPv6") is True,
         ipam=text(ipam.get("Driver") or "default"),
@@ -196,15 +196,7 @@ def parse_container(raw: Json, networks: Iterable[str]) -> Wired:
     )
 
 
-def _to_json(value: object) -> Any:
-    if isinstance(value, Overlay | Pool | Wired | Seat):
-        return {name: _to_json(item) for name, item in vars(value).items()}
-    if isinstance(value, Mapping):
-        return {name: _to_json(item) for name, item in value.items()}
-    return [_to_json(item) for item in value] if isinstance(value, tuple) else value
-
-
-def _as_it_is(value: Json) -> str:
+def _verbatim(value: Json) -> str:
     """The text with its line breaks, because it is written to a file again, and never shown."""
     if not isinstance(value, str):
         raise TypeError(f"{one_line(value, 40)} is no text")
@@ -230,12 +222,12 @@ def _note(note: str, host: str) -> MoveNote | None:
         return MoveNote(
             {overlay.name: overlay for overlay in networks},
             {wired.name: wired for wired in containers},
-            _as_it_is(raw["drop_in"]),
+            _verbatim(raw["drop_in"]),
             tuple(text(name) for name in raw["managers"]),
         )
     except NONSENSE as e:
         raise Refused(
-            f"its note of the move, {MOVE}, can't be read: {type(e).__name__}: {one_line(e, 200)}",
+            f"its note of the move, {MOVE}, can't be read: {reason_of(e)}",
             host=host,
             hint="it has the networks, aliases and flags of before: put a copy of it back",
         ) from e

@@ -63,7 +63,7 @@ class Node:
 
     - ``state`` is ready, down, unknown or disconnected.
     - ``manager`` is reachable, unreachable or unknown, and "" for a worker.
-    - ``authority`` is the one that issued its certificate, and the one that it trusts, in the form of
+    - ``authority`` is the CA that issued its certificate, and the one that it trusts, in the form of
       `Cluster`. Engines before 17.06 don't report it.
     - ``address`` is the one from which it calls the managers. A manager is called at its ``raft_address``.
     """
@@ -90,10 +90,10 @@ class Node:
 class Cluster:
     """The swarm itself.
 
-    - ``authority`` is the one whose certificates all nodes should have.
-    - ``rotating``: the nodes are getting certificates of a new authority. The swarm reports that one when all
+    - ``authority`` is the CA whose certificates all nodes should have.
+    - ``rotating``: the nodes are getting certificates of a new CA. The swarm reports that one when all
       have them.
-    - ``external`` is the URL of an authority outside the swarm, "" if the managers issue the certificates.
+    - ``external`` is the URL of a CA outside the swarm, "" if the managers issue the certificates.
     - ``autolock``: managers wait for a key when they start.
     - ``pools`` are the ranges from which new networks get their subnets. Before 18.09, it reports none.
     - ``spec`` belongs to ``version``.
@@ -167,13 +167,13 @@ def gather_nodes(engine: EngineReader) -> SwarmFacts:
 
 def _cluster(raw: Json) -> Cluster:
     spec = raw.get("Spec") or {}
-    authorities = list(objects((spec.get("CAConfig") or {}).get("ExternalCAs")))
+    external_cas = list(objects((spec.get("CAConfig") or {}).get("ExternalCAs")))
     return Cluster(
         version=whole((raw.get("Version") or {}).get("Index") or 0),
         spec=dict(spec),
-        authority=_authority(raw),
+        authority=_ca(raw),
         rotating=raw.get("RootRotationInProgress") is True,
-        external=one_line(authorities[0].get("URL") or "somebody else", 200) if authorities else "",
+        external=one_line(external_cas[0].get("URL") or "somebody else", 200) if external_cas else "",
         autolock=(spec.get("EncryptionConfig") or {}).get("AutoLockManagers") is True,
         pools=_pools(raw),
     )
@@ -183,8 +183,8 @@ def _pools(cluster: Json) -> tuple[str, ...]:
     return tuple(str(ip_network(text(pool), strict=False)) for pool in cluster.get("DefaultAddrPool") or ())
 
 
-def _authority(raw: Json) -> str:
-    """All authorities of engines have the same subject, so only their keys distinguish them."""
+def _ca(raw: Json) -> str:
+    """All CAs of engines have the same subject, so only their keys distinguish them."""
     tls = raw.get("TLSInfo") or {}
     return " ".join(text(tls.get(key) or "") for key in ("TrustRoot", "CertIssuerPublicKey")).strip()
 
@@ -202,6 +202,6 @@ def _node(raw: Json) -> Node:
         leader=manager.get("Leader") is True,
         version=whole((raw.get("Version") or {}).get("Index") or 0),
         spec=dict(spec),
-        authority=_authority(raw.get("Description") or {}),
+        authority=_ca(raw.get("Description") or {}),
         raft_address=without_port(text(manager.get("Addr") or "")),
     )

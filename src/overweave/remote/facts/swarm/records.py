@@ -7,10 +7,9 @@ from collections.abc import Mapping
 from dataclasses import field
 from ipaddress import IPv4Network
 
-from overweave.core.errors import EngineError
 from overweave.core.frozen import frozen
 from overweave.core.model import VNIS_OPTION
-from overweave.core.protocols import EngineReader, Json
+from overweave.core.protocols import EngineReader, Json, unless_gone
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
@@ -37,15 +36,11 @@ def own(engine: EngineReader, engine_facts: Engine | Absent, locator: str) -> Ow
     endpoints: list[Endpoint] = []
     peers = {}
     for network in engine_facts.networks if isinstance(engine_facts, Engine) else ():
-        if not _carries(network):
+        if not _is_user_overlay(network):
             continue
-        try:
-            answer = engine.network(network.id)
-        except EngineError as e:
-            # A worker has a network only while a container uses it.
-            if e.status == 404:
-                continue
-            raise
+        # A worker has a network only while a container uses it.
+        if (answer := unless_gone(engine.network, network.id)) is None:
+            continue
         with reading_answer(
             f"the engine's answer about network {network.name} can't be read",
             f"`docker network inspect {network.name}`",
@@ -71,15 +66,14 @@ def records(facts: FleetFacts, endpoints: tuple[Endpoint, ...] = ()) -> Records 
     networks = {
         network.id: _network(network)
         for host in facts.hosts.values()
-        if isinstance(host.engine, Engine)
-        for network in host.engine.networks
-        if _carries(network)
+        for network in host.networks
+        if _is_user_overlay(network)
     }
     nodes = frozenset(f"{node.address}:" for node in facts.swarm.nodes.values() if node.ready)
     return Records(nodes, networks, endpoints, (), {})
 
 
-def _carries(network: NetworkFact) -> bool:
+def _is_user_overlay(network: NetworkFact) -> bool:
     # The ingress network has endpoints of its own, which belong to no container.
     return network.driver == "overlay" and network.scope == "swarm" and not network.is_ingress
 

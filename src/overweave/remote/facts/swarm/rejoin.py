@@ -1,4 +1,4 @@
-"""What a host has in its swarm that it loses when it leaves. It has a note of that until it is back."""
+"""What a host has in its swarm that it loses when it leaves. It keeps a record until it is back."""
 
 from __future__ import annotations
 
@@ -10,11 +10,10 @@ from typing import Any
 from overweave.core.command import query_file
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
 from overweave.core.protocols import Reader
 from overweave.remote.facts.before import REJOIN
 from overweave.remote.facts.engine import NOBODYS, Engine
-from overweave.remote.facts.parsing import NONSENSE, reading_answer, text
+from overweave.remote.facts.parsing import NONSENSE, reading_answer, reason_of, text
 
 from .migration import parse_container
 from .nodes import ACTIVE, Node
@@ -44,7 +43,7 @@ class Rejoin:
 
 
 def read_note(reader: Reader) -> Rejoin:
-    """Raises `Refused` if the note makes no sense."""
+    """Raises `Refused` if the record can't be read."""
     (result,) = reader.ask(query_file('cat "$1"', REJOIN))
     try:
         raw = json.loads(result.stdout)
@@ -59,7 +58,7 @@ def read_note(reader: Reader) -> Rejoin:
         )
     except NONSENSE as e:
         raise Refused(
-            f"{REJOIN} can't be read: {type(e).__name__}: {one_line(e, 200)}",
+            f"{REJOIN} can't be read: {reason_of(e)}",
             host=reader.host.name,
             hint="remove it, run `fab deploy-overlay`, and connect the host's containers again by hand",
         ) from e

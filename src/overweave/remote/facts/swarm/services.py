@@ -11,7 +11,9 @@ from overweave.core.printable import one_line
 from overweave.core.protocols import EngineReader, Json
 from overweave.remote.facts.parsing import ipv4, objects, reading_answer, text, whole
 
-SENSELESS = ("the swarm's services make no sense", "`docker service ls`")
+from .contents import addresses_of
+
+UNREADABLE = ("the swarm's services make no sense", "`docker service ls`")
 
 
 @frozen
@@ -64,7 +66,7 @@ class Service:
 
 def listing(engine: EngineReader) -> dict[str, str]:
     """The ids of the users' services by name. Raises `EngineError`."""
-    with reading_answer(*SENSELESS):
+    with reading_answer(*UNREADABLE):
         return {
             text(raw["Spec"]["Name"]): text(raw["ID"])
             for raw in engine.services()
@@ -75,7 +77,7 @@ def listing(engine: EngineReader) -> dict[str, str]:
 def inspect(engine: EngineReader, id_: str) -> Service:
     """Raises `EngineError`, with status 404 if the service is gone."""
     raw, tasks = engine.service(id_), engine.tasks(id_)
-    with reading_answer(*SENSELESS):
+    with reading_answer(*UNREADABLE):
         name, endpoint = text(raw["Spec"]["Name"]), raw.get("Endpoint") or {}
         networks = [its["Network"] for task in tasks for its in objects(task.get("NetworksAttachments"))]
         virtual = objects(endpoint.get("VirtualIPs"))
@@ -101,12 +103,7 @@ def _task(service: str, raw: Json) -> Task:
         name=f"{service}.{whole(raw.get('Slot') or 0) or node}",
         node=node,
         container=text((status.get("ContainerStatus") or {}).get("ContainerID") or ""),
-        addresses={
-            text(its["Network"]["ID"]): address
-            for its in objects(raw.get("NetworksAttachments"))
-            for address in map(_address, objects(its.get("Addresses")))
-            if address
-        },
+        addresses=addresses_of(raw),
         ports=_ports(status.get("PortStatus") or {}),
         waits="" if state == "running" else one_line(status.get("Err") or state, 200),
     )

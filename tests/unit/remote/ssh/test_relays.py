@@ -7,8 +7,7 @@ import subprocess
 
 import pytest
 
-from overweave.remote.ssh.docker_socket import CLI, SOCKET, dial_line
-from overweave.remote.ssh.relays import PERL, TO_ENGINE, relay
+from overweave.remote.ssh.relays import CLI, PERL, SOCKET, TO_ENGINE, dial_line, relay
 
 
 @pytest.mark.parametrize("sudo", [(), ("sudo", "-k", "-S", "-p", "", "--")])
