@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import field
 
-from overweave.core.command import Result, query, query_script
+from overweave.core.command import Result, query_script
 from overweave.core.frozen import frozen
 from overweave.remote.firewall import iptables, nft
 from overweave.remote.firewall.rules import Table, Tool
@@ -34,7 +34,7 @@ save() { # iptables or ip6tables, and the variant
 _IPV6 = "# The rules of ip6tables"
 _NFT = 'command -v nft >/dev/null || exit 0; nft "$2" list ruleset | head -c "$1"'
 QUERIES = (
-    query("iptables", "-V"),
+    query_script("iptables -V"),
     query_script(_SAVE, str(LIMIT), "nft", _IPV6),
     query_script(_SAVE, str(LIMIT), "legacy", _IPV6),
     query_script(_NFT, str(LIMIT), "-j"),

@@ -29,7 +29,7 @@ SOCKET = "/var/run/docker.sock"
 CLI = ("docker", "-H", f"unix://{SOCKET}", "system", "dial-stdio")
 NO_ENGINE_RELAY = "the host has neither Perl nor the docker CLI"
 REQUIRE_ENGINE_RELAY = f"test -x {PERL} || command -v docker > /dev/null || exec echo {NO_ENGINE_RELAY}"
-"""A command for a POSIX shell. It ends the shell with `NO_ENGINE_RELAY` if `dial_line` would find no program."""
+"""Ends a POSIX shell with `NO_ENGINE_RELAY` if `dial_line` would find no program."""
 
 
 @cache
