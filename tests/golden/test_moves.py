@@ -7,9 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from overweave.hosts.migrate.finish import finish
 from overweave.hosts.migrate.to_store import to_store
-from overweave.hosts.migrate.to_swarm import to_swarm
+from overweave.hosts.migrate.to_swarm import finish, to_swarm
 
 from .moves import Movers, is_hold, wanted
 from .site import lines

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from overweave.hosts.migrate.losses import refusals_for_losses
+from overweave.hosts.migrate.to_store import refusals_for_losses
 from overweave.remote.facts.engine import Container, NetworkFact
 from overweave.remote.facts.swarm.contents import Contents, Service
 from overweave.remote.facts.swarm.nodes import Node, SwarmFacts

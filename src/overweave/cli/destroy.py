@@ -15,7 +15,7 @@ from overweave.core.errors import OverweaveError, Unreachable, UsageError
 from overweave.core.model import Fleet, Host
 from overweave.core.not_asked import unanswered
 from overweave.core.wording import comma_list, listed_first
-from overweave.hosts import destroy, destroy_dead
+from overweave.hosts import destroy
 from overweave.inventory.hosts_option import parse_host
 from overweave.networks.declared.removal import without_listed
 from overweave.overlay.bench.untune import make_untuning
@@ -55,7 +55,7 @@ def destroy_overlay(c: FleetContext, options: Options = DESTROYING, dead: str = 
         raise UsageError("--dead names all hosts", hint="then nothing is left to remove")
     with _advising_dead(wanted, names, options.inventory), start(c, options, progress, among=wanted) as run:
         session = run.session
-        make = partial(destroy_dead.make_teardown, dead=gone)
+        make = partial(destroy.make_teardown_without, dead=gone)
         facts = destroy.gather_overlay(session)
         plan = make(session, facts)
         plan = Plan(make_untuning(session, session.fleet.names).stages + plan.stages)

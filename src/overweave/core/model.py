@@ -23,6 +23,8 @@ SPEC_LABEL = "io.overweave.spec"
 ANCHOR_LABEL = "io.overweave.anchor"
 """Labels of Overweave's containers: the run of a probe, the digest of the spec, and the network of an anchor.
 Names can't identify them, because the next inventory may call the host something else."""
+OWN_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL})
+"""Each of Overweave's containers has one of these."""
 OWN_LOG = {"Type": "json-file", "Config": {"max-size": "10m", "max-file": "3"}}
 """``LogConfig`` of Overweave's containers. With the engine's default, such as fluentd, they would not start
 while that log service is down (moby#15757)."""
@@ -43,7 +45,7 @@ NO_JUMP = "none"
 class Access:
     """How ssh logs in to a host. ``None`` leaves the choice to ~/.ssh/config and ssh's defaults.
 
-    ``more_keys`` and ``more_known_hosts`` are read besides the first. ``jump``: hosts on the way, the nearest
+    ``more_keys`` and ``more_known_hosts`` are read besides the first. ``jump``: jump hosts, the nearest
     to us first, as ``ssh -J`` takes them, or `NO_JUMP`; ``proxy_command`` makes the connection instead, as
     ssh's ``ProxyCommand``. ``key_learnt``: the first host key that it shows is kept in ``known_hosts``, as of
     a machine that was just made on this computer; a changed one is refused as ever. ``ssh_config``: the text

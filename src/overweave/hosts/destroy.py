@@ -4,30 +4,34 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
 from overweave.core.command import query
 from overweave.core.errors import EngineSilent, FleetError, OverweaveError, Refused, refuse
 from overweave.core.findings import refusals
+from overweave.core.model import Host
 from overweave.core.not_asked import unanswered
 from overweave.core.parallel import each
 from overweave.networks.declared.removal import carries_listed, removal, without_listed
 from overweave.overlay import python
+from overweave.overlay.addresses import own_addresses
 from overweave.overlay.backend import backend_of
 from overweave.overlay.changes import world
 from overweave.overlay.converge import converge
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.leaving import answering
 from overweave.overlay.occupied import in_use
-from overweave.overlay.outage import own_addresses
 from overweave.overlay.preflight import migration
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.phases import remove_unused
 from overweave.remote.apply.run import apply
 from overweave.remote.facts import networks
 from overweave.remote.facts.docker_unit import DROP_IN, DROP_IN_FOLDER, FORMER_DROP_IN, STORE_FLAG
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import ip
 from overweave.remote.steps import Plan, some
+
+from . import remove_dead
 
 ON_ITS_OWN = f"rm {DROP_IN_FOLDER}/*-overweave.conf; systemctl daemon-reload; systemctl restart docker"
 """The command that lets an engine go on without a store that does not answer (measured with 20.10.5)."""
@@ -63,8 +67,8 @@ def make_teardown(session: Session, facts: FleetFacts, *, alone: bool = False) -
     try:
         return _make_teardown(session, facts, alone=alone)
     except (Refused, FleetError) as e:
-        if not alone and (addresses_ := absent(facts)):
-            e.also.append(if_gone(session.fleet.network.name, list(addresses_), session.fleet.names))
+        if not alone and (dead := absent(facts)):
+            e.also.append(if_gone(session.fleet.network.name, list(dead), session.fleet.names))
         raise
 
 
@@ -101,9 +105,8 @@ def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFac
 
     Raises `Refused` if containers are on these networks that Overweave did not connect.
     """
-    deployed = [name for name in session.fleet.names if carries_listed(facts.hosts[name])]
-    engines = [host.engine for host in facts.hosts.values()]
-    if not deployed or not all(isinstance(engine, Engine) and engine.running for engine in engines):
+    deployed = any(map(carries_listed, facts.hosts.values()))
+    if not deployed or not all(host.running for host in facts.hosts.values()):
         return Plan(), facts
     networks_of_hosts = each(
         session.fleet.names,
@@ -118,6 +121,40 @@ def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFac
 
 
 def tear_down(session: Session, plan: Plan, make: Callable[[Session, FleetFacts], Plan]) -> None:
-    """Carry out a teardown, and look again until nothing is left: a stopped engine has to start first."""
+    """Carry out a teardown, and plan again until nothing is left: a stopped engine has to start first."""
     backend_of(session.fleet).removal.begin_destroy(session)
     converge(plan, lambda one: apply(one, world(session)), lambda: make(session, gather_overlay(session)))
+
+
+def make_teardown_without(session: Session, facts: FleetFacts, dead: Sequence[Host]) -> Plan:
+    """As `make_teardown`, for the hosts that are left."""
+    if not dead:
+        return make_teardown(session, facts)
+    return backend_of(facts.fleet).removal.plan_destroy_without(session, facts, _Dead(session, dead))
+
+
+@dataclass(frozen=True)
+class _Dead:
+    session: Session
+    hosts: Sequence[Host]
+
+    def teardown(self, facts: FleetFacts, *, alone: bool = False) -> Plan:
+        return make_teardown(self.session, facts, alone=alone)
+
+    def forget(self) -> Plan:
+        plans = (remove_dead.make_forget(self.session, host.name, host)[0] for host in self.hosts)
+        return Plan(tuple(stage for plan in plans for stage in plan.stages))
+
+    def refuse_unless_gone(self, facts: FleetFacts) -> None:
+        """ssh may know the dead by other addresses than the overlay does, so they are counted, and called."""
+        missing, named = absent(facts), len(self.hosts)
+        if len(missing) > named:
+            raise Refused(
+                f"the overlay has {len(missing)} more hosts, at {some(missing)}, and --dead names {named}",
+                hint="name each of them: with -H, or with --dead if it is gone for good",
+            )
+        if alive := answering(self.session, facts.fleet.names[0], missing):
+            raise Refused(
+                f"not all other hosts are dead: an engine answers at {some(alive)}",
+                hint="name its host with -H, or power it off first",
+            )

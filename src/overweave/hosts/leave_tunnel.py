@@ -46,7 +46,7 @@ def describe_new_addresses(facts: FleetFacts) -> str:
 
 
 def make_plan(session: Session, facts: FleetFacts, batch: Batch) -> Plan:
-    """What happens when no host is `known_inside` any more. Raises `Refused` for all that is in the way."""
+    """What happens when no host is `known_inside` any more. Raises `Refused` for all that prevents it."""
     if not facts.fleet.tunnel:
         return remove(facts, facts.fleet.names)
     refuse(refusals(under_way(facts)))
@@ -81,8 +81,8 @@ def _hidden(facts: FleetFacts) -> list[Refused]:
 def leave_tunnel(session: Session, facts: FleetFacts, batch: Batch, before: Before) -> tuple[Plan, Matrix]:
     """What was done, and the last proof. A red one ends it, with the overlay still in the tunnel.
     ``before`` is called with the plan of each host that is `known_inside`."""
-    network = session.fleet.network
-    if network.mtu and (mtu := _mtu_in_use(facts)) and mtu != network.mtu:
+    network, existing = session.fleet.network, existing_overlay(facts)
+    if network.mtu and existing and (mtu := underlay_mtu(existing)) != network.mtu:
         session.progress("", f"the network keeps its size: write `mtu: {mtu}` into the inventory afterwards")
         session = session.with_fleet(replace(session.fleet, network=replace(network, mtu=mtu)))
     stages: list[Stage] = []
@@ -93,17 +93,12 @@ def leave_tunnel(session: Session, facts: FleetFacts, batch: Batch, before: Befo
         if matrix.failed:
             return Plan(tuple(stages)), matrix
     facts = gather_facts(session) if stages else facts
-    # One after the other: the move can be taken back only while the tunnel is there.
+    # One after the other: the move can be rolled back only while the tunnel is there.
     for plan in filter(None, (move_out(facts, batch), remove(facts, facts.fleet.names))):
         apply(plan, changes.world(session))
         stages += plan.stages
     session = session.with_fleet(replace(session.fleet, tunnel=None))
     return Plan(tuple(stages)), changes.proven(session, gather_facts(session))
-
-
-def _mtu_in_use(facts: FleetFacts) -> int:
-    network = existing_overlay(facts)
-    return underlay_mtu(network) if network else 0
 
 
 def _keeping_address(fleet: Fleet, name: str) -> Fleet:

@@ -1,1 +1,1 @@
-"""The overlay network: deployed, validated, looked after and removed."""
+"""The overlay network: deployed, validated, maintained and removed."""

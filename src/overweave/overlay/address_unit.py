@@ -29,10 +29,7 @@ def files(advertise: str, *, ipv6: bool = False) -> dict[str, str]:
     text = script("wait-for-address.sh")
     for old, new in FOR_IPV6.items() if ipv6 else ():
         text = text.replace(old, new)
-    return {
-        SCRIPT: text,
-        UNIT_FILE: render("address.service.j2", script=SCRIPT, advertise=advertise),
-    }
+    return {SCRIPT: text, UNIT_FILE: render("address.service.j2", script=SCRIPT, advertise=advertise)}
 
 
 def update(host: Host, unit: AddressUnit, address: str = "") -> list[Step]:

@@ -12,7 +12,7 @@ from overweave.core.errors import Refused
 from overweave.core.ip import is_ipv6
 from overweave.core.model import Host, Tunnel
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.interfaces import Interfaces
+from overweave.remote.facts.interfaces import Interface, Interfaces
 from overweave.remote.facts.parsing import ip
 from overweave.remote.facts.tunnel import INTERFACE
 
@@ -23,6 +23,8 @@ ENGINE_PORT = 2376
 """Nothing listens on it. It is only a part of an engine's name in the store, ``address:port``."""
 IPV4, IPV6 = "127.0.0.1", "::1"
 """A family, as an address of it."""
+Hosts = Mapping[str, tuple[Host, Interfaces, str]]
+"""By name: the host in the inventory, its interfaces, and the address that ssh connects to."""
 
 
 @dataclass(frozen=True)
@@ -44,13 +46,15 @@ class Advertise:
         return f"{self.address}:{ENGINE_PORT}"
 
 
+def _at(interface: Interface, address: str) -> Advertise:
+    return Advertise(interface.name, address, interface.mtu, address)
+
+
 def choose_addresses(
-    hosts: Mapping[str, tuple[Host, Interfaces, str]],
-    nodes: Mapping[str, str] = MappingProxyType({}),
+    hosts: Hosts, nodes: Mapping[str, str] = MappingProxyType({})
 ) -> tuple[dict[str, Advertise], list[Refused]]:
     """The advertise address of every host, and a refusal for each host without one.
 
-    ``hosts``: for each name, the host in the inventory, its interfaces, and the address that ssh connects to.
     ``nodes``: the addresses of hosts that are in a swarm already, as the swarm knows them.
 
     The first of these that exists is taken:
@@ -67,24 +71,24 @@ def choose_addresses(
     nodes = {name: node for name, node in nodes.items() if node and not ip_address(node).is_loopback}
     family = family_of_swarm(nodes.values()) if nodes else _family_of_new(hosts.values())
     peers = [node for node in nodes.values() if is_ipv6(node) == is_ipv6(family)]
-    owners = Counter(str(a.ip) for _, its, _ in hosts.values() for a in _own_addresses(its, family))
+    owners = Counter(str(a.ip) for _, its, _ in hosts.values() for a, _ in _usable(its, family))
     chosen: dict[str, Advertise] = {}
     refused: list[Refused] = []
     choice: Advertise | Refused
     for name, (host, interfaces, reached_at) in hosts.items():
         if own := interfaces.holding(nodes.get(name, "")):
-            choice = Advertise(own.name, nodes[name], own.mtu, nodes[name])
+            choice = _at(own, nodes[name])
         elif host.advertise is not None:
             choice = _as_in_inventory(name, host.advertise, interfaces, family, peers)
         elif nodes and name not in nodes and (near := _beside_nodes(interfaces, peers, owners, reached_at)):
             choice = near
         elif owners[reached_at] == 1 and (interface := interfaces.holding(reached_at)):
-            choice = Advertise(interface.name, reached_at, interface.mtu, reached_at)
+            choice = _at(interface, reached_at)
         else:
             choice = _in_subnet_of_all(name, interfaces, owners, hosts, family)
             # The others reach this node at its router, so it may share no subnet with them.
             if isinstance(choice, Refused) and name in nodes:
-                choice = _way_out(interfaces, family) or choice
+                choice = _egress(interfaces, family) or choice
         if isinstance(choice, Refused):
             refused.append(choice)
         else:
@@ -93,12 +97,8 @@ def choose_addresses(
     for address, count in counts.items():
         if count > 1:
             names = ", ".join(name for name, a in chosen.items() if a.address == address)
-            refused.append(
-                Refused(
-                    f"{names} would all advertise {address}",
-                    hint="give each host an address of its own with `advertise:` in the inventory",
-                )
-            )
+            hint = "give each host an address of its own with `advertise:` in the inventory"
+            refused.append(Refused(f"{names} would all advertise {address}", hint=hint))
     return chosen, refused
 
 
@@ -113,7 +113,7 @@ def _family_of_new(hosts: Iterable[tuple[Host, Interfaces, str]]) -> str:
     for host, interfaces, _ in hosts:
         if is_ipv6(host.advertise or ""):
             return IPV6
-        families |= {family for family in (IPV4, IPV6) if _own_addresses(interfaces, family)}
+        families |= {family for family in (IPV4, IPV6) if _usable(interfaces, family)}
     return IPV6 if families == {IPV6} else IPV4
 
 
@@ -122,23 +122,17 @@ def _beside_nodes(
 ) -> Advertise | None:
     """The address that a host has in one subnet with all nodes of a swarm. If there are several, the one that
     ssh connects to. None if that does not decide it."""
-    fitting = {
-        str(address.ip): interface
-        for interface in interfaces.all
-        if not interface.is_dockers
-        for address in interface.of_family(nodes[0])
+    fitting = [
+        _at(interface, str(address.ip))
+        for address, interface in _usable(interfaces, nodes[0])
         if owners[str(address.ip)] == 1 and all(ip_address(node) in address.network for node in nodes)
-    }
-    if reached_at in fitting:
-        fitting = {reached_at: fitting[reached_at]}
-    if len(fitting) != 1:
-        return None
-    ((address, interface),) = fitting.items()
-    return Advertise(interface.name, address, interface.mtu, address)
+    ]
+    fitting = [one for one in fitting if one.address == reached_at] or fitting
+    return fitting[0] if len(fitting) == 1 else None
 
 
-def _own_addresses(interfaces: Interfaces, family: str) -> list[IPv4Interface | IPv6Interface]:
-    return [a for i in interfaces.all if not i.is_dockers for a in i.of_family(family)]
+def _usable(interfaces: Interfaces, family: str) -> list[tuple[IPv4Interface | IPv6Interface, Interface]]:
+    return [(a, i) for i in interfaces.all if not i.is_dockers for a in i.of_family(family)]
 
 
 def _as_in_inventory(
@@ -147,60 +141,45 @@ def _as_in_inventory(
     if is_ipv6(advertise) or (advertise[0].isdigit() and advertise.count(".") == 3):
         advertise = ip(advertise) or advertise
         if interface := interfaces.holding(advertise):
-            return Advertise(interface.name, advertise, interface.mtu, advertise)
+            return _at(interface, advertise)
         own = ", ".join(f"{a.ip} ({i.name})" for i in interfaces.all for a in i.of_family(advertise))
-        return Refused(
-            f"advertise address {advertise} is not one of this host's",
-            host=name,
-            hint=f"its own are: {own or 'none'}",
-        )
+        what = f"advertise address {advertise} is not one of this host's"
+        return Refused(what, host=name, hint=f"its own are: {own or 'none'}")
     interface = interfaces.named(advertise)
     if interface is None:
         names = ", ".join(i.name for i in interfaces.all if not i.is_dockers and i.name != "lo")
         return Refused(f"there is no interface {advertise}", host=name, hint=f"it has: {names}")
     candidates = list(interface.of_family(family))
     if not candidates:
-        return Refused(
-            f"interface {advertise} has no {_name(family)} address",
-            host=name,
-            hint=f"see `ip address show {advertise}`",
-        )
+        what = f"interface {advertise} has no {'IPv6' if family == IPV6 else 'IPv4'} address"
+        return Refused(what, host=name, hint=f"see `ip address show {advertise}`")
     if family == IPV6:
         # An interface often has addresses of several prefixes.
         candidates.sort(key=lambda a: not any(ip_address(node) in a.network for node in nodes))
     return Advertise(advertise, str(candidates[0].ip), interface.mtu, advertise)
 
 
-def _name(family: str) -> str:
-    return "IPv6" if is_ipv6(family) else "IPv4"
-
-
 def _in_subnet_of_all(
-    name: str,
-    interfaces: Interfaces,
-    owners: Counter[str],
-    hosts: Mapping[str, tuple[Host, Interfaces, str]],
-    family: str,
+    name: str, interfaces: Interfaces, owners: Counter[str], hosts: Hosts, family: str
 ) -> Advertise | Refused:
-    if family == IPV6 and not _own_addresses(interfaces, family):
+    if family == IPV6 and not _usable(interfaces, family):
         return Refused(
             "it has no IPv6 address, and the other hosts reach each other by IPv6",
             host=name,
             hint="give it one that they reach: all nodes of a swarm need addresses of one family",
         )
-    others = [other for key, (_, other, _) in hosts.items() if key != name]
+    others = [_usable(other, family) for key, (_, other, _) in hosts.items() if key != name]
     fitting = [
-        (interface, address)
-        for interface in interfaces.all
-        if not interface.is_dockers
-        for address in interface.of_family(family)
+        _at(interface, str(address.ip))
+        for address, interface in _usable(interfaces, family)
         if owners[str(address.ip)] == 1
-        and all(any(a.ip in address.network for a in _own_addresses(other, family)) for other in others)
+        and all(any(a.ip in address.network for a, _ in its) for its in others)
     ]
     if len(fitting) == 1:
-        interface, address = fitting[0]
-        return Advertise(interface.name, str(address.ip), interface.mtu, str(address.ip))
-    candidates = ", ".join(f"{a.ip} ({i.name})" for i, a in fitting) or "none is in a subnet of all hosts"
+        return fitting[0]
+    candidates = (
+        ", ".join(f"{a.address} ({a.interface})" for a in fitting) or "none is in a subnet of all hosts"
+    )
     return Refused(
         "it is not clear which address the other hosts reach",
         host=name,
@@ -244,27 +223,24 @@ def underlay_addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], list[Re
     hosts = {host.name: facts.hosts[host.name] for host in fleet.hosts}
     if refusal := _needs_ipv4(facts):
         return {}, [refusal]
-    if fleet.tunnel:
-        outside = {name: _without_tunnel(host.interfaces) for name, host in hosts.items()}
-        given = {host.name: (host, outside[host.name], hosts[host.name].reached_at) for host in fleet.hosts}
-        fixed = (h.name for h in fleet.hosts if backend.keeps_addresses or not h.advertise)
-        kept = {name: kept_address(hosts[name]) for name in fixed if name in fleet.tunnel.keeping}
-        chosen, refused = choose_addresses(given, kept)
-        # The others may reach a host at its router. It only has to know where its packets leave.
-        ways = {name: _way_out(outside[name]) for name in hosts if name not in chosen}
-        leaving = {name: way for name, way in ways.items() if way and not fleet.host(name).advertise}
-        found = chosen | leaving
-        return {name: found[name] for name in hosts if name in found}, [
-            refusal for refusal in refused if refusal.host and refusal.host not in leaving
-        ]
-    return choose_addresses(
-        {host.name: (host, hosts[host.name].interfaces, hosts[host.name].reached_at) for host in fleet.hosts},
-        {
-            n: host.advertised
-            for n, host in hosts.items()
-            if backend.keeps_addresses and backend.carries(host)
-        },
-    )
+    if not fleet.tunnel:
+        members = {
+            n: h.advertised for n, h in hosts.items() if backend.keeps_addresses and backend.carries(h)
+        }
+        return choose_addresses(
+            {n: (fleet.host(n), h.interfaces, h.reached_at) for n, h in hosts.items()}, members
+        )
+    outside = {name: _without_tunnel(host.interfaces) for name, host in hosts.items()}
+    given = {host.name: (host, outside[host.name], hosts[host.name].reached_at) for host in fleet.hosts}
+    fixed = (h.name for h in fleet.hosts if backend.keeps_addresses or not h.advertise)
+    kept = {name: kept_address(hosts[name]) for name in fixed if name in fleet.tunnel.keeping}
+    chosen, refused = choose_addresses(given, kept)
+    # The others may reach a host at its router. It only has to know where its packets leave.
+    unknown = (h.name for h in fleet.hosts if h.name not in chosen and not h.advertise)
+    egress = {name: own for name in unknown if (own := _egress(outside[name]))}
+    found = chosen | egress
+    refused = [refusal for refusal in refused if refusal.host and refusal.host not in egress]
+    return {name: found[name] for name in hosts if name in found}, refused
 
 
 def _needs_ipv4(facts: FleetFacts) -> Refused | None:
@@ -292,16 +268,22 @@ def _without_tunnel(interfaces: Interfaces) -> Interfaces:
     return replace(interfaces, all=tuple(i for i in interfaces.all if i.name != INTERFACE))
 
 
-def _way_out(interfaces: Interfaces, family: str = IPV4) -> Advertise | None:
+def _egress(interfaces: Interfaces, family: str = IPV4) -> Advertise | None:
     """The address of the interface with the default route."""
     default = next((route for route in interfaces.routes if not route.destination.prefixlen), None)
     interface = interfaces.named(default.interface) if default else None
     if interface is None or not interface.of_family(family):
         return None
-    address = str(interface.of_family(family)[0].ip)
-    return Advertise(interface.name, address, interface.mtu, address)
+    return _at(interface, str(interface.of_family(family)[0].ip))
 
 
 def vxlan_port(facts: FleetFacts) -> int:
     """The UDP port of VXLAN."""
     return backend_of(facts.fleet).vxlan_port(facts)
+
+
+def own_addresses(facts: FleetFacts) -> set[str]:
+    """All addresses that the hosts have or advertise."""
+    hosts = facts.hosts.values()
+    ipv6 = {str(a.ip) for host in hosts for interface in host.interfaces.all for a in interface.addresses6}
+    return facts.ipv4_addresses | ipv6 | {a for host in hosts for a in (host.advertised, host.member.address)}

@@ -1,4 +1,4 @@
-"""What carries an overlay. Only a backend's own folder knows how; everybody else asks `backend_of`.
+"""What runs an overlay. Only a backend's own folder knows how; everybody else asks `backend_of`.
 
 A default is what fits a backend without the peculiarity that the method is about.
 """

@@ -21,7 +21,7 @@ class Membership:
 @dataclass(frozen=True)
 class Words:
     """``member``: a host that runs a part of the control plane. ``runs_it``: what such a host does, after
-    "none of these hosts". ``label`` stands before the summary. ``gossip``: the report has a line on it."""
+    "none of these hosts". ``label`` precedes the summary. ``gossip``: the report has a line on it."""
 
     noun: str = "control plane"
     member: str = "host of the control plane"

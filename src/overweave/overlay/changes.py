@@ -1,26 +1,32 @@
-"""What it takes to apply a plan to a session's hosts, and the proof behind a change."""
+"""Applies plans to the hosts of a session, and proves the overlay after a change."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NoReturn, cast
 
 from overweave.core.errors import OverweaveError
 from overweave.core.model import Fleet
+from overweave.core.protocols import unless_gone
 from overweave.core.store_protocols import KeyValue
 from overweave.overlay.doctor import repair
-from overweave.overlay.proof.again import (
-    prove_until_settled,
-)
+from overweave.overlay.proof.again import prove_until_settled
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
-from overweave.overlay.proof.matrix import CHECKS, Matrix
+from overweave.overlay.proof.matrix import CHECKS, Matrix, Pair
 from overweave.overlay.proof.run import prove
+from overweave.remote.apply.run import apply
 from overweave.remote.apply.world import World
+from overweave.remote.facts.engine import parse_network
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.steps import Plan, RemoveContainer, RemoveNetwork, RunContainer, Stage
+from overweave.remote.undo import network_words
 
+from . import anchor
 from .backend import backend_of, no_store
 from .gather import gather_facts
+from .network import spec_of
 from .session import Session
 from .tunnel.move import unrouted
 
@@ -42,9 +48,8 @@ def world(session: Session) -> World:
         matrix = proven(session, facts, Choice(names=CHECKS) if unrouted(facts) else OVERLAY_ONLY)
         red = [p for p in matrix.red if p.source in hosts or p.target in hosts]
         if red:
-            pairs = ", ".join(f"{p.source} -> {p.target} ({' '.join(p.failed)})" for p in red[:10])
             raise OverweaveError(
-                f"the proof is red for {pairs}",
+                f"the proof is red for {red_pairs(red)}",
                 hint=matrix.causes[0].summary if matrix.causes else "`fab status` shows the gossip",
             )
         if matrix.failed and not matrix.red:
@@ -69,11 +74,15 @@ def world(session: Session) -> World:
     )
 
 
-def proven(session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY) -> Matrix:
-    """The proof behind a change. `again.prove_until_settled` says what follows a red one.
+def red_pairs(red: Sequence[Pair]) -> str:
+    return ", ".join(f"{p.source} -> {p.target} ({' '.join(p.failed)})" for p in red[:10])
 
-    An engine keeps the row of a container that is gone. If another host gets the container's address, packets
-    go astray until somebody removes the row (moby#52661; measured with two anchors that were replaced and got
+
+def proven(session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY) -> Matrix:
+    """The proof after a change. `again.prove_until_settled` says what follows a red one.
+
+    An engine keeps the FDB entry of a container that is gone. If another host gets the container's address, packets
+    go astray until somebody removes the entry (moby#52661; measured with two anchors that were replaced and got
     each other's addresses).
     """
     known = [facts]
@@ -84,3 +93,39 @@ def proven(session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY) -
         progress=session.progress,
         seconds=backend_of(session.fleet).settle_seconds,
     )
+
+
+def bring_back_anchors(session: Session, plan: Plan, failed: OverweaveError) -> None:
+    """The rollback of a plan that replaces the network creates the former one again, but not its anchors.
+    Run these, and add the state of the network to the error."""
+    removal = next((s for s in plan.steps if isinstance(s, RemoveNetwork) and s.former), None)
+    if removal is None or removal.former is None:
+        return
+    name = removal.name
+    with session.cancel.lifted():
+        try:
+            network = unless_gone(session.hosts[removal.host].engine.network, name)
+            if network is not None:
+                apply(Plan((Stage("anchors", tuple(_missing_anchors(session, plan))),)), world(session))
+        except OverweaveError as e:
+            failed.also.append(f"network {name} may lack its anchors: {e.message}")
+            return
+    if network is None:
+        command = shlex.join(("docker", "network", "create", *network_words(removal.former)))
+        failed.also.append(f"network {name} is gone: `{command}` on {removal.host} creates it as it was")
+    elif spec_of(parse_network(network)) == removal.former:
+        failed.also.append(f"network {name} is as it was before")
+
+
+def _missing_anchors(session: Session, plan: Plan) -> list[RunContainer]:
+    spec = anchor.spec(session.fleet)
+    removed = {
+        step.host: step.name
+        for step in plan.steps
+        if isinstance(step, RemoveContainer) and step.name == anchor.name(session.fleet, step.host)
+    }
+    return [
+        RunContainer(host, "it keeps the host in the overlay", name, spec)
+        for host, name in removed.items()
+        if unless_gone(session.hosts[host].engine.container, name) is None
+    ]

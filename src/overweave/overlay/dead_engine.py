@@ -8,7 +8,6 @@ import shlex
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.findings import Finding, error, warning
 from overweave.overlay.backend import backend_of
-from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -41,11 +40,9 @@ def lacks_a_store(engine: Engine) -> bool:
 def after_an_upgrade(facts: FleetFacts, host: HostFacts) -> str:
     """The remedy for an engine that has no cluster store but still gets the flags for one, and so does not
     start. "" for any other engine."""
-    if not isinstance(host.engine, Engine) or isinstance(host.unit, Absent):
+    if not (isinstance(host.engine, Engine) and lacks_a_store(host.engine) and STORE_FLAG in host.drop_in):
         return ""
-    if not lacks_a_store(host.engine) or STORE_FLAG not in host.unit.drop_in:
-        return ""
-    engines = [other.engine for other in facts.hosts.values() if isinstance(other.engine, Engine)]
+    engines = facts.engines.values()
     if not backend_of(facts.fleet).checks.can_migrate(facts.fleet) or all(map(lacks_a_store, engines)):
         anew = "`fab destroy-overlay`, then `fab deploy-overlay --backend swarm`"
         return f"{DOCKER_20_10_AGAIN}; if you can't, recreate the overlay in a swarm: {anew}"
@@ -53,7 +50,7 @@ def after_an_upgrade(facts: FleetFacts, host: HostFacts) -> str:
 
 
 def _for_raft_log(facts: FleetFacts, host: HostFacts, then: str) -> str:
-    if facts.swarm is None or not facts.swarm.leader:
+    if facts.led_swarm is None:
         return (
             "keep its raft log, because no other manager of this run has a leader. Name or "
             "start the other managers, and run this again; if most of them are lost for good, "

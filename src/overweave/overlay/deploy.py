@@ -48,7 +48,7 @@ def deploy(
     before: Callable[[Plan], None] = lambda plan: None,
     about: Collection[str] = (),
 ) -> Deployment:
-    """Look, find what would break, plan, ask, apply, look again until nothing differs, and prove.
+    """Gather facts, run preflight, plan, ask, apply, plan again until nothing differs, and prove.
 
     ``before`` is called with each plan. It may raise to stop before that plan changes anything. There is a
     second plan if an engine was down: only when it runs do we see what else has to change. ``about``: the
@@ -60,11 +60,10 @@ def deploy(
     surveyed, done = facts, Done()
     if not plan and noted(session, facts):
         return Deployment(plan, done, None, facts)
-    # Here, and not above: a run with nothing to do would wait for sixty modules.
+    # Imported late: a run with nothing to do would wait for sixty modules.
     from overweave.remote.apply.run import apply
 
-    from .changes import proven, world
-    from .former_network import bring_back_anchors
+    from .changes import bring_back_anchors, proven, world
 
     def carry_out(plan: Plan) -> None:
         before(plan)
@@ -88,15 +87,14 @@ def deploy(
 
 
 def preflight(session: Session, *, replace_network: bool = False) -> tuple[Preflight, FleetFacts]:
-    """Look at all hosts, and find what would break a deployment. Nothing that it starts on the hosts
-    stays."""
+    """Find what would break a deployment. Leaves nothing on the hosts."""
     started = session.clock.monotonic()
     facts = gather_details(session, gather_facts(session))
     problems = findings(facts, replace_network=replace_network)
     for refused in missing_archives(session.fleet):
         problems.insert(0, Finding("images.archive", Severity.ERROR, refused.message, fix=refused.hint))
     if session.hanging:
-        # Here, and not above: only such a run needs doctor's modules.
+        # Imported late: only such a run needs doctor's modules.
         from .doctor.lower_layers import of_hanging_hosts
 
         problems += of_hanging_hosts(session, facts, besides=problems)

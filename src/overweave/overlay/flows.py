@@ -59,9 +59,8 @@ def in_vpn(facts: FleetFacts) -> dict[str, str]:
 
 
 def _known_by(facts: FleetFacts, own: Mapping[str, Advertise], *, control: bool) -> dict[str, str]:
-    return {name: advertise.address for name, advertise in own.items()} | backend_of(facts.fleet).routers(
-        facts, control=control
-    )
+    routers = backend_of(facts.fleet).routers(facts, control=control)
+    return {name: advertise.address for name, advertise in own.items()} | routers
 
 
 def _has_plain_routes(facts: FleetFacts, name: str) -> bool:

@@ -10,12 +10,10 @@ from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Network
 
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.known import PRIVATE, SHARED, subnets_of
+from overweave.remote.facts.known import PRIVATE, SHARED, Known, once, subnets_of
 
 from .backend import backend_of
-from .reachable import known
 
 ENGINES_POOL = IPv4Network("10.0.0.0/8")
 """A swarm takes a /24 from here for each of its networks, unless it has another pool."""
@@ -73,6 +71,16 @@ def _range(subnet: IPv4Network, width: int = 32) -> tuple[int, int]:
     return first, first + size - 1
 
 
+def known(facts: FleetFacts) -> tuple[Known, ...]:
+    """The subnets outside their containers that hosts need, each once. The `common` ones come first."""
+    return once(one for host in facts.hosts.values() for one in host.known)
+
+
+def common(facts: FleetFacts) -> tuple[Known, ...]:
+    """The networks that every host needs."""
+    return once(one for host in facts.hosts.values() for one in host.known if one.common)
+
+
 def swarm_pool(facts: FleetFacts, overlays: Sequence[IPv4Network] = ()) -> str:
     """The pool from which a new swarm takes subnets for its networks: the inventory's, else a free range. ""
     if the engines' own pool is free, or if nothing is. ``overlays``: subnets that the swarm's networks will
@@ -92,7 +100,6 @@ def engines_pool_is_taken(facts: FleetFacts, overlays: Sequence[IPv4Network] = (
 
 def free_swarm_pool(facts: FleetFacts, overlays: Sequence[IPv4Network] = ()) -> IPv4Network | None:
     """A pool for a swarm's networks; None if nothing is free."""
-    # Engines use the other private ranges for their local networks.
     return _choose(facts, (ENGINES_POOL,), POOL_PREFIXES, distances=DISTANCES[1:], also=overlays)
 
 
@@ -104,8 +111,7 @@ def free_bridge_subnet(facts: FleetFacts, also: Iterable[IPv4Network] = ()) -> I
 
 def free_tunnel_subnet(facts: FleetFacts, length: int) -> IPv4Network | None:
     """A subnet for the hosts' addresses in their tunnel; None if nothing is free."""
-    engines = (host.engine for host in facts.hosts.values())
-    running = {pool for engine in engines if isinstance(engine, Engine) for pool in engine.member.pools}
+    running = {pool for host in facts.hosts.values() for pool in host.member.pools}
     pools = [IPv4Network(pool) for pool in running if ":" not in pool]
     pools += [facts.fleet.swarm.pool] if facts.fleet.swarm.pool else []
     return _choose(facts, FOR_TUNNELS, (length,), distances=DISTANCES[1:], also=pools)
@@ -114,8 +120,7 @@ def free_tunnel_subnet(facts: FleetFacts, length: int) -> IPv4Network | None:
 def free_overlay_subnet(
     facts: FleetFacts, length: int, also: Iterable[IPv4Network] = ()
 ) -> IPv4Network | None:
-    """A subnet for an overlay, with this prefix length; None if nothing is free. ``also``: subnets to
-    avoid."""
+    """A subnet with this prefix length; None if nothing is free. ``also``: subnets to avoid."""
     return _choose(facts, (ENGINES_POOL,), (length,), distances=DISTANCES[1:], also=also)
 
 

@@ -16,6 +16,7 @@ from ipaddress import IPv4Network
 from itertools import islice
 from typing import Any
 
+from overweave.core.engine_versions import version
 from overweave.core.model import MTU_OPTION, Fleet
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
@@ -36,8 +37,7 @@ from overweave.remote.steps import (
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 from .addresses import addresses
-from .free_subnets import Spans, free_bridge_subnet
-from .reachable import common
+from .free_subnets import Spans, common, free_bridge_subnet
 
 POOLS = (
     *((IPv4Network(f"172.{number}.0.0/16"), 16) for number in range(17, 32)),
@@ -45,8 +45,8 @@ POOLS = (
 )
 """The default pools of an engine, each with the prefix length of the local networks in it."""
 MOST_SUBNETS = 512
-"""How many subnets of a pool to look at. An engine uses the first ones first."""
-FIRST_TO_IGNORE_ROUTERS = 22
+"""How many subnets of a pool to consider. An engine uses the first ones first."""
+FIRST_TO_IGNORE_ROUTERS = (22,)
 """Earlier engines avoid all routes but the default one; these avoid links only (moby#42598). 22.06 became
 23.0."""
 OPTIONS = {
@@ -77,13 +77,8 @@ def spec(subnet: IPv4Network, mtu: int = 0) -> dict[str, Any]:
 def hosts_that_need_bridge(facts: FleetFacts) -> dict[str, str]:
     """Hosts whose engines must not create the bridge themselves, each with the reason."""
     small = [name for name in facts.fleet.names if facts.hosts[name].running] if _mtu(facts) else []
-    return {
-        name: why
-        for name, why in (
-            dict.fromkeys(small, "its packets have to fit into the tunnel") | risks(facts)
-        ).items()
-        if isinstance(engine := facts.hosts[name].engine, Engine) and not engine.network(GATEWAY_BRIDGE)
-    }
+    reasons = dict.fromkeys(small, "its packets have to fit into the tunnel") | risks(facts)
+    return {name: why for name, why in reasons.items() if not facts.hosts[name].network(GATEWAY_BRIDGE)}
 
 
 def _mtu(facts: FleetFacts) -> int:
@@ -93,8 +88,7 @@ def _mtu(facts: FleetFacts) -> int:
 
 
 def risks(facts: FleetFacts) -> dict[str, str]:
-    """What may go wrong on a host if its engine chooses the bridge's subnet. Hosts without a risk are left
-    out."""
+    """What may go wrong if an engine chooses the bridge's subnet, for each host where something may."""
     needed_by_all = [*common(facts), *once(_overlays(facts))]
     spans_of_all = Spans(one.subnet for one in needed_by_all)
     reasons = {}
@@ -116,12 +110,11 @@ def risks(facts: FleetFacts) -> dict[str, str]:
 
 def make_bridge_first(plan: Plan, facts: FleetFacts, joining: Collection[str] = ()) -> Plan:
     """The plan, with the bridge created first on hosts whose engines must not choose its subnet. Only the
-    note of how the host was comes before it. ``joining``: hosts where containers join an overlay after the
+    record of how the host was comes before it. ``joining``: hosts where containers join an overlay after the
     plan."""
     hosts = {*joining, *(step.host for step in plan.steps if _creates_bridge(step, facts.fleet))}
-    wanted = (
-        {host: why for host, why in hosts_that_need_bridge(facts).items() if host in hosts} if hosts else {}
-    )
+    needing = hosts_that_need_bridge(facts) if hosts else {}
+    wanted = {host: why for host, why in needing.items() if host in hosts}
     subnet = free_bridge_subnet(facts) if wanted else None
     if subnet is None:
         return plan
@@ -130,7 +123,7 @@ def make_bridge_first(plan: Plan, facts: FleetFacts, joining: Collection[str] = 
     stages = tuple(
         replace(stage, steps=tuple(_create_after_record(stage.steps, create))) for stage in plan.stages
     )
-    # What is left are hosts whose plan has no such note.
+    # What is left are hosts whose plan has no such record.
     first = Stage("way out of containers", tuple(create.values()))
     return Plan((*([first] if first.steps else []), *stages))
 
@@ -160,8 +153,7 @@ def _overlay_names(fleet: Fleet) -> set[str]:
 
 
 def _overlays(facts: FleetFacts) -> Iterator[Known]:
-    """The subnets of overlays. A container is on its overlay and on the bridge, so the two must not
-    overlap."""
+    """A container is on its overlay and on the bridge, so their subnets must not overlap."""
     fleet = facts.fleet
     yield Known(fleet.network.subnet, f"network {fleet.network.name} will have {fleet.network.subnet}")
     for network in fleet.networks or ():
@@ -175,19 +167,10 @@ def _overlays(facts: FleetFacts) -> Iterator[Known]:
 def _candidates(host: HostFacts, engine: Engine) -> Iterator[IPv4Network]:
     """The subnets that an engine may give the bridge. Before 27, the next one depends on those that the
     engine gave since its start, so it may be any of them."""
-    major = re.match(r"\d+", engine.version)
-    ignores_routers = major is not None and int(major[0]) >= FIRST_TO_IGNORE_ROUTERS
-    avoided = Spans(
-        [
-            *subnets_of(host, "bridge"),
-            *(IPv4Network(resolver) for resolver in host.peers.resolvers),
-            *(
-                route.destination
-                for route in host.interfaces.routes
-                if route.destination.prefixlen and not (ignores_routers and route.gateway)
-            ),
-        ]
-    )
+    ignores_routers = version(engine.version) >= FIRST_TO_IGNORE_ROUTERS
+    routes = (r for r in host.interfaces.routes if not (ignores_routers and r.gateway))
+    routed = (route.destination for route in routes if route.destination.prefixlen)
+    avoided = Spans([*subnets_of(host, "bridge"), *map(IPv4Network, host.peers.resolvers), *routed])
     for base, length in _pools(host):
         subnets = base.subnets(new_prefix=length) if length >= base.prefixlen else ()
         yield from (subnet for subnet in islice(subnets, MOST_SUBNETS) if not avoided.overlap(subnet))
@@ -196,28 +179,12 @@ def _candidates(host: HostFacts, engine: Engine) -> Iterator[IPv4Network]:
 def _pools(host: HostFacts) -> list[tuple[IPv4Network, int]]:
     """The pools of an engine's local networks, each with their prefix length."""
     arguments = host.unit.arguments if isinstance(host.unit, Unit) else ()
-    pools = [_parse_pool(_parse_words(a)) for a in _values(arguments, "--default-address-pool")]
+    # Both ``--flag value`` and ``--flag=value``.
+    flags = re.findall(r"(?:^| )--default-address-pool[= ](\S+)", " ".join(arguments))
+    given: list[object] = [dict(re.findall(r"(\w+)=([^,]*)", flag)) for flag in flags]
     in_file = host.daemon_json.settings.get("default-address-pools")
-    pools += [
-        _parse_pool(one) for one in (in_file if isinstance(in_file, list) else []) if isinstance(one, dict)
-    ]
-    return [pool for pool in pools if pool] or list(POOLS)
-
-
-def _values(arguments: Iterable[str], flag: str) -> Iterator[str]:
-    """The values of a flag, written as ``--flag value`` or ``--flag=value``."""
-    previous = ""
-    for argument in arguments:
-        if previous == flag:
-            yield argument
-        elif argument.startswith(f"{flag}="):
-            yield argument.partition("=")[2]
-        previous = argument
-
-
-def _parse_words(text: str) -> dict[str, str]:
-    """``base=10.9.0.0/16,size=24`` as a mapping."""
-    return {key: value for key, _, value in (part.partition("=") for part in text.split(","))}
+    given += in_file if isinstance(in_file, list) else []
+    return [pool for one in given if isinstance(one, dict) and (pool := _parse_pool(one))] or list(POOLS)
 
 
 def _parse_pool(settings: Mapping[str, Any]) -> tuple[IPv4Network, int] | None:

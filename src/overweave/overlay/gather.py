@@ -6,10 +6,7 @@ import contextlib
 from collections.abc import Callable
 from typing import TypeVar
 
-from overweave.core.errors import (
-    DeadlineExceeded,
-    EngineSilent,
-)
+from overweave.core.errors import DeadlineExceeded, EngineSilent
 from overweave.core.parallel import Outcome, each
 from overweave.core.protocols import Clock
 from overweave.core.waiting import wait_until
@@ -23,7 +20,7 @@ from .session import Session
 from .status import summarize
 from .tunnel.interface import settle_tunnel
 
-LOOKS_AT_HANGING_ENGINES = 4
+TRIES_OF_HANGING_ENGINES = 4
 """How often a run that needs all hosts asks an engine that hangs. Each time takes half a minute."""
 SETTLING_SECONDS = 6.0
 """Three heartbeats of a small fleet."""
@@ -57,12 +54,12 @@ def await_engines(session: Session, seconds: float) -> bool:
 
 def _gather_hosts(session: Session) -> dict[str, HostFacts]:
     """Raises `EngineSilent` for engines that hang, because nobody knows what a restart of them would stop. A
-    run that only looks goes on if all engines hang: they wait for something shared, such as a store that is
+    read-only run continues if all engines hang: they wait for something shared, such as a store that is
     gone."""
     hosts: dict[str, HostFacts] = {}
     hanging = dict.fromkeys(session.fleet.names, "")
-    # They go on when they notice that their store has changed, or is back.
-    for _ in range(1 if session.not_asked is not None else LOOKS_AT_HANGING_ENGINES):
+    # They respond again when they notice that their store has changed, or is back.
+    for _ in range(1 if session.not_asked is not None else TRIES_OF_HANGING_ENGINES):
         hosts |= each(hanging, lambda name: gather_host(session.hosts[name]), cancel=session.cancel).all()
         engines = {name: host.engine for name, host in hosts.items()}
         hanging = {name: e.reason for name, e in engines.items() if isinstance(e, Engine) and e.hangs}
@@ -70,16 +67,15 @@ def _gather_hosts(session: Session) -> dict[str, HostFacts]:
             break
     if session.not_asked is None or len(hanging) < len(hosts):
         Outcome({}, {name: EngineSilent(why, host=name) for name, why in hanging.items()}).all()
-    _look_again_at_broken_nodes(session, hosts)
+    _await_failed_nodes(session, hosts)
     return hosts
 
 
-def _look_again_at_broken_nodes(session: Session, hosts: dict[str, HostFacts]) -> None:
-    """An engine whose node fails, as after a change of the swarm's authority, starts it again by itself."""
+def _await_failed_nodes(session: Session, hosts: dict[str, HostFacts]) -> None:
+    """An engine whose node fails, as after a change of the swarm's CA, starts it again by itself."""
 
     def broken() -> list[str]:
-        engines = ((name, host.engine) for name, host in hosts.items())
-        return [name for name, e in engines if isinstance(e, Engine) and e.member.state == ERROR]
+        return [name for name, host in hosts.items() if host.member.state == ERROR]
 
     def all_work() -> bool:
         hosts.update(each(broken(), lambda n: gather_host(session.hosts[n]), cancel=session.cancel).all())

@@ -29,7 +29,7 @@ HANDSHAKE_SECONDS = 5
 
 
 def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
-    """What preflight needs to know beyond `look`: the hosts' own state, and the paths between them."""
+    """What preflight needs beyond `gather_facts`: the hosts' own state, and the paths between them."""
     session.progress("", "running preflight checks, on all hosts and between them")
     machines = meanwhile(partial(gather_machines, session, facts))
     facts = backend_of(session.fleet).gather_details(session, facts)

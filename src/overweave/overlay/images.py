@@ -8,7 +8,7 @@ from pathlib import Path
 
 from overweave.core.errors import Refused
 from overweave.core.image_names import listed_name
-from overweave.core.model import PROBE_LABEL, SPEC_LABEL, Fleet
+from overweave.core.model import OWN_LABELS, Fleet
 from overweave.remote.facts.before import PATH as RECORD_PATH
 from overweave.remote.facts.before import REJOIN
 from overweave.remote.facts.engine import Engine
@@ -56,22 +56,21 @@ def _missing(image: str, path: Path) -> Refused:
 
 
 def forget_deployment(fleet: Fleet, host: HostFacts) -> list[Step]:
-    """Remove the images that a deployment brought to a host, and then the note of how the host was."""
+    """Remove the images that a deployment brought to a host, and then the record of how the host was."""
     # The images of a stopped engine can't be removed yet, and must not be forgotten.
     if host.before is None or (isinstance(host.engine, Engine) and not host.engine.running):
         return []
     brought = (*backend_of(fleet).images(fleet), fleet.images.probe)
-    note = RemoveFile(host.name, "the host is as it was", RECORD_PATH, with_folder=True)
+    record = RemoveFile(host.name, "the host is as it was", RECORD_PATH, with_folder=True)
     rejoin = [RemoveFile(host.name, "it does not join again", REJOIN)] if host.rejoining else []
-    return [*remove_images(host, brought), *rejoin, note]
+    return [*remove_images(host, brought), *rejoin, record]
 
 
 def remove_images(host: HostFacts, images: Iterable[str]) -> list[Step]:
     """Remove those images that a host did not have before, and that no container of a user needs."""
     if host.before is None or not isinstance(host.engine, Engine):
         return []
-    ours = {PROBE_LABEL, SPEC_LABEL}
-    used = {listed_name(c.image) for c in host.engine.containers if not ours & c.labels.keys()}
+    used = {listed_name(c.image) for c in host.containers if OWN_LABELS.isdisjoint(c.labels)}
     return [
         RemoveImage(host.name, "the deployment brought it", image)
         for image in dict.fromkeys(map(listed_name, images))

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
-from overweave.core.errors import Refused, refuse
+from overweave.core.errors import ConnectionProblem, NoWayToPorts, Refused, refuse
 from overweave.core.findings import refusals
-from overweave.core.model import PROBE_LABEL, SPEC_LABEL
+from overweave.core.model import OWN_LABELS
+from overweave.core.parallel import each
 from overweave.overlay.preflight.migration import under_way
 from overweave.remote.facts.attachments import Attachment
 from overweave.remote.facts.engine import Engine
@@ -30,19 +31,13 @@ def gather_live(session: Session) -> Live:
 
 def users_on_overlays(live: Live, name: str) -> tuple[Attachment, ...]:
     """The users' containers on a host's overlays, running or stopped."""
-    networks = live.records.networks if live.records else {}
-    names = {network.name for network in networks.values()}
-    engine = live.facts.hosts[name].engine
-    ours = {
-        c.name
-        for c in (engine.containers if isinstance(engine, Engine) else ())
-        if {PROBE_LABEL, SPEC_LABEL} & c.labels.keys()
-    }
+    names = {network.name for network in live.networks.values()}
+    ours = {c.name for c in live.facts.hosts[name].containers if OWN_LABELS & c.labels.keys()}
     return tuple(
         a
         for a in live.hosts[name].attachments or ()
         # A container that was never started does not know its network's id yet.
-        if (a.network in networks or (not a.network and a.network_name in names)) and a.container not in ours
+        if (a.network in live.networks if a.network else a.network_name in names) and a.container not in ours
     )
 
 
@@ -60,3 +55,19 @@ def engine_down(facts: FleetFacts, name: str) -> Refused:
         host=name,
         hint=f"{start}; if the host is gone for good, power it off and add --dead",
     )
+
+
+def answering(session: Session, host: str, ports: Mapping[str, int]) -> list[str]:
+    """The addresses whose TCP port accepts a connection from ``host``. May raise `NoWayToPorts`."""
+
+    def answers(address: str) -> bool:
+        try:
+            session.hosts[host].stream(address, ports[address]).close()
+        except NoWayToPorts:
+            raise
+        except ConnectionProblem:
+            return False
+        return True
+
+    results = each(ports, answers, cancel=session.cancel).all()
+    return [address for address in ports if results[address]]

@@ -11,14 +11,15 @@ from overweave.core.model import (
     ESP_EXPANSION,
     ESP_UNIT,
     MTU_OPTION,
+    OWN_LABELS,
     PROBE_LABEL,
-    SPEC_LABEL,
     VNIS_OPTION,
     VXLAN_OVERHEAD,
     WIREGUARD_OVERHEAD,
     Fleet,
 )
 from overweave.core.printable import visible
+from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine, NetworkFact, Pool
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -33,10 +34,7 @@ LEFT_OVER = "a proof that was broken off left it"
 
 
 def network_spec(facts: FleetFacts) -> dict[str, object]:
-    """The body of ``POST /networks/create``.
-
-    The MTU option is that of `mtu_option`. It is left out at 1500, the engines' default.
-    """
+    """The body of ``POST /networks/create``."""
     fleet = facts.fleet
     options = overlay_options(facts, fleet.network.mtu, fleet.network.options)
     spec: dict[str, object] = {
@@ -74,8 +72,7 @@ def _spec_of_pool(pool: Pool) -> dict[str, Any]:
 
 
 def overlay_options(facts: FleetFacts, mtu: int | None, options: Mapping[str, str]) -> dict[str, str]:
-    """The options of an overlay, with the underlay's ``mtu`` among them. None stands for the smallest MTU of
-    the hosts."""
+    """The options of an overlay, with `mtu_option` among them unless that is the engines' default."""
     size = mtu_option(facts, mtu)
     return {MTU_OPTION: str(size), **options} if size != 1500 else dict(options)
 
@@ -95,21 +92,20 @@ def unreserved(vteps: Iterable[str]) -> int:
 
 
 def carried(fleet: Fleet, mtu: int) -> int:
-    """Bytes that the hosts carry for overlays in one packet of ``mtu`` bytes: a tunnel takes its share,
+    """Bytes left for overlays in one underlay packet of ``mtu`` bytes: a tunnel takes its share,
     unless the overlays were there before it."""
     return mtu - WIREGUARD_OVERHEAD if fleet.tunnel and not fleet.tunnel.keeping else mtu
 
 
 def existing_overlay(facts: FleetFacts) -> NetworkFact | None:
     """The fleet's overlay network, as the first engine that has it lists it."""
-    engines = (host.engine for host in facts.hosts.values() if isinstance(host.engine, Engine))
-    networks = (engine.network(facts.fleet.network.name) for engine in engines)
+    networks = (host.network(facts.fleet.network.name) for host in facts.hosts.values())
     return next((network for network in networks if network and network.driver == "overlay"), None)
 
 
 def container_mtu(network: NetworkFact) -> int:
     """Bytes that a container on a network can send in one packet, as the network was created, whatever the
-    underlay can carry now."""
+    underlay's MTU is now."""
     size = underlay_mtu(network) - VXLAN_OVERHEAD
     if ENCRYPTED not in network.options:
         return size
@@ -117,7 +113,7 @@ def container_mtu(network: NetworkFact) -> int:
 
 
 def underlay_mtu(network: NetworkFact, vteps: Iterable[str] = ()) -> int:
-    """Bytes that the hosts at ``vteps`` have to carry for a network, whatever they can carry now. Without
+    """The MTU that a network needs between the hosts at ``vteps``, whatever their MTU is now. Without
     ``vteps``: over IPv4, which is the network's MTU option."""
     return int(network.options.get(MTU_OPTION, 1500)) + unreserved(vteps)
 
@@ -134,8 +130,7 @@ def network_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
     wanted = str(fleet.network.subnet)
     if network.subnets != (wanted,):
         differences.append(f"subnet {', '.join(network.subnets) or 'none'}, wanted {wanted}")
-    spec = network_spec(facts)["Options"]
-    assert isinstance(spec, dict)
+    spec = overlay_options(facts, fleet.network.mtu, fleet.network.options)
     default: dict[str, str | None] = {MTU_OPTION: "1500"}
     # If nobody has asked for a size, a smaller one than possible works too.
     if fleet.network.mtu is None and MTU_OPTION not in fleet.network.options:
@@ -149,11 +144,10 @@ def network_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
     return differences
 
 
-def users_containers(engine: Engine) -> tuple[str, ...]:
+def users_containers(engine: Engine | Absent) -> tuple[str, ...]:
     """Running and paused containers that Overweave did not make."""
-    ours = {PROBE_LABEL, SPEC_LABEL}
-    alive = (c for c in engine.containers if c.running or c.paused)
-    return tuple(sorted(c.name for c in alive if not ours & c.labels.keys()))
+    alive = (c for c in engine.containers if c.running or c.paused) if isinstance(engine, Engine) else ()
+    return tuple(sorted(c.name for c in alive if OWN_LABELS.isdisjoint(c.labels)))
 
 
 def remove_anchors(facts: FleetFacts, why: str) -> list[RemoveContainer]:
@@ -168,13 +162,11 @@ def remove_anchors(facts: FleetFacts, why: str) -> list[RemoveContainer]:
 def remove_gateway_bridge(host: HostFacts, why: str) -> list[RemoveNetwork]:
     """Remove the bridge that an engine creates for the first container on an overlay, and never removes. It
     stays if the host had it before."""
-    engine, before = host.engine, host.before
-    if not isinstance(engine, Engine) or before is None or GATEWAY_BRIDGE in before.networks:
+    if host.before is None or GATEWAY_BRIDGE in host.before.networks:
         return []
-    return [RemoveNetwork(host.name, why, n.name) for n in engine.networks if n.name == GATEWAY_BRIDGE]
+    return [RemoveNetwork(host.name, why, n.name) for n in host.networks if n.name == GATEWAY_BRIDGE]
 
 
 def remove_left_over_probes(host: HostFacts) -> list[RemoveContainer]:
     """Remove probes that an interrupted proof has left."""
-    containers = host.engine.containers if isinstance(host.engine, Engine) else ()
-    return [RemoveContainer(host.name, LEFT_OVER, c.name) for c in containers if PROBE_LABEL in c.labels]
+    return [RemoveContainer(host.name, LEFT_OVER, c.name) for c in host.containers if PROBE_LABEL in c.labels]

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from overweave.core.errors import Refused
-from overweave.core.model import PROBE_LABEL, SPEC_LABEL
-from overweave.remote.facts.engine import Container, Engine
+from overweave.remote.facts.engine import NOBODYS, Container, Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RemoveNetwork, some
 
@@ -27,19 +26,16 @@ def refusals(facts: FleetFacts) -> list[Refused]:
     network = facts.fleet.network.name
     on_hosts = []
     for name in facts.fleet.names:
-        engine = facts.hosts[name].engine
-        if isinstance(engine, Engine) and (users := users_on(engine, network)):
+        engine = facts.engines.get(name)
+        if engine and (users := users_on(engine, network)):
             first = users[0].name
             leave = f"docker network disconnect {network} {first}"
             if not engine.network(network):
                 # Its engine can't free what a running container has there.
                 leave = f"docker stop {first}; docker network disconnect -f {network} {first}"
+            what = f"containers are on the overlay here: {some(map(_with_state, users))}"
             on_hosts.append(
-                Refused(
-                    f"containers are on the overlay here: {some(map(_with_state, users))}",
-                    host=name,
-                    hint=f"take them off it with `{leave}` there, or remove them",
-                )
+                Refused(what, host=name, hint=f"take them off it with `{leave}` there, or remove them")
             )
     return [*on_hosts, *backend_of(facts.fleet).network_users(facts, network)]
 
@@ -47,8 +43,7 @@ def refusals(facts: FleetFacts) -> list[Refused]:
 def users_on(engine: Engine, network: str) -> tuple[Container, ...]:
     """Users' containers on a network, also stopped ones, which could not start again. Containers of services
     don't count, because the swarm replaces them."""
-    ours = {PROBE_LABEL, SPEC_LABEL, TASK}
-    users = (c for c in engine.containers if network in c.networks and not ours & c.labels.keys())
+    users = (c for c in engine.containers if network in c.networks and NOBODYS.isdisjoint(c.labels))
     return tuple(sorted(users, key=lambda container: container.name))
 
 

@@ -55,7 +55,7 @@ def plan_deployment(
 
 
 def _in_tunnel(overlay: Plan, facts: FleetFacts, batch: Batch) -> Plan:
-    """The plan of the overlay, with what its tunnel needs before and behind it."""
+    """The plan of the overlay, with what its tunnel needs before and after it."""
     if not move.is_outside(facts):
         parts = [install(facts), move.update_routes(facts), overlay, close_ports(facts)]
     elif all(facts.hosts[name].running for name in facts.fleet.names):
@@ -67,8 +67,7 @@ def _in_tunnel(overlay: Plan, facts: FleetFacts, batch: Batch) -> Plan:
 
 
 def findings_about(problems: Iterable[Finding], about: Collection[str]) -> list[Finding]:
-    """The findings if only some hosts may change: an error that concerns only other hosts becomes a
-    warning."""
+    """If only some hosts may change, an error that concerns only other hosts becomes a warning."""
     return [
         finding
         if finding.severity is not Severity.ERROR
@@ -83,11 +82,7 @@ def refusals_about(plan: Plan, about: Collection[str]) -> list[Refused]:
     """A refusal for each step that would change another host. Only this may change there: the units for its
     boots, the settings of a tunnel, and probes that a proof has left."""
     return [
-        Refused(
-            f"another host would be changed: {step} ({step.why})",
-            host=step.host,
-            hint=HINT,
-        )
+        Refused(f"another host would be changed: {step} ({step.why})", host=step.host, hint=HINT)
         for step in plan.steps
         if step.host and step.host not in about and not _is_harmless(step)
     ]
@@ -108,7 +103,7 @@ def _is_harmless(step: Step) -> bool:
 
 
 def _guard(plan: Plan, facts: FleetFacts) -> Plan:
-    """The plan, guarded: if a step fails, all changes are undone, except the start of an engine that was
+    """The plan, guarded: if a step fails, all changes are rolled back, except the start of an engine that was
     down.
 
     If there are several gates, each one confirms the changes of its batch. A single gate does not confirm the
@@ -117,7 +112,7 @@ def _guard(plan: Plan, facts: FleetFacts) -> Plan:
     fleet = facts.fleet
     has_one_gate = sum(isinstance(step, PassGate) for step in plan.steps) == 1
     new = tuple(name for name in fleet.names if facts.hosts[name].before is None)
-    # A new server must not be undone alone: that would split the quorum.
+    # A new server must not be rolled back alone: that would split the quorum.
     later = new if len(new) == len(fleet.names) else tuple(n for n in new if n not in fleet.servers)
     stages = []
     for stage in plan.stages:

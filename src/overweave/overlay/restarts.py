@@ -11,14 +11,7 @@ from .network import users_containers
 
 def restart(host: str, why: str, engine: Engine | Absent, *, same: bool = False) -> RestartEngine:
     """The step, with the users' containers that stop and start again, and those that the restart deletes."""
-    stops = users_containers(engine) if isinstance(engine, Engine) else ()
-    return RestartEngine(host, why, stops, same, deletes=deleted(engine))
-
-
-def upgrade(host: str, why: str, command: str, version: str, engine: Engine | Absent) -> UpgradeEngine:
-    """As `restart`, with a ``command`` that installs another version of the engine."""
-    stops = users_containers(engine) if isinstance(engine, Engine) else ()
-    return UpgradeEngine(host, why, command, version, stops, deleted(engine))
+    return RestartEngine(host, why, users_containers(engine), same, deletes=deleted(engine))
 
 
 def deleted(engine: Engine | Absent) -> tuple[str, ...]:

@@ -10,12 +10,7 @@ from typing import TypeVar
 import fabric
 
 from overweave.core.command import query
-from overweave.core.errors import (
-    ConnectionProblem,
-    EngineSilent,
-    Interrupted,
-    OverweaveError,
-)
+from overweave.core.errors import ConnectionProblem, EngineSilent, Interrupted, OverweaveError
 from overweave.core.model import Fleet
 from overweave.core.not_asked import NotAsked, all_needed, unanswered, unreached
 from overweave.core.parallel import Cancel, each
@@ -80,7 +75,7 @@ class Session:
         return replace(self, found=self.found.with_fleet(fleet), hosts={n: reached[n] for n in fleet.names})
 
     def look(self, work: Callable[[], T]) -> T:
-        """The result of work that only looks. If hosts stop answering meanwhile, it is repeated without them,
+        """The result of read-only work. If hosts stop answering meanwhile, it is repeated without them,
         unless all are needed."""
         while True:
             try:
@@ -96,7 +91,7 @@ class Session:
                 self.leave_out(lost)
 
     def leave_out(self, errors: Mapping[str, OverweaveError]) -> None:
-        """Go on without these hosts, and note why."""
+        """Continue without these hosts, and record why."""
         assert self.not_asked is not None
         addresses = {h.name: (h.access.address, h.advertise) for h in self.fleet.hosts if h.name in errors}
         self.not_asked = self.not_asked.without(errors, addresses)
@@ -127,9 +122,9 @@ class Session:
 
     @contextlib.contextmanager
     def locked(self, run: Run, wait_seconds: float, *, changes: bool = True) -> Iterator[None]:
-        """Hold the locks of all hosts, and note changes in their audit logs.
+        """Hold the locks of all hosts, and record changes in their audit logs.
 
-        ``changes`` is false for a run that only looks, which does not undo what a dead run has left. Raises
+        ``changes`` is false for a read-only run, which does not roll back what a dead run has left. Raises
         `Locked`, which names the holder, if the locks are not free within ``wait_seconds``.
         """
         with hold(

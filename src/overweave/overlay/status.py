@@ -6,13 +6,13 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from overweave.remote.facts.absent import Absent
+from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.gossip.islands import islands
+from overweave.remote.gossip.islands import islands, unseen
 from overweave.remote.steps import some
 
-from . import outage
 from .addresses import addresses
 from .backend import backend_of
 from .backend_status import Membership, Status, Words
@@ -38,7 +38,7 @@ class HostState:
 @dataclass(frozen=True)
 class State:
     """The state of a fleet. ``islands``: groups of engines whose gossip is split. ``down`` and ``unlisted``
-    are sentences; see `outage`."""
+    are sentences."""
 
     hosts: tuple[HostState, ...]
     store: str
@@ -67,7 +67,7 @@ def summarize(facts: FleetFacts) -> State:
     status = backend_of(facts.fleet).status
     members = status.hosts(facts)
     alike: dict[str, list[str]] = {}
-    for name, what in outage.down(facts, members):
+    for name, what in _down(facts, members):
         alike.setdefault(what, []).extend([name] if name else [])
     return State(
         tuple(_describe_hosts(facts, members)),
@@ -77,7 +77,7 @@ def summarize(facts: FleetFacts) -> State:
         status.words,
         down=tuple(f"{some(names)}: {what}" if names else what for what, names in alike.items()),
         unlisted=tuple(status.unlisted(facts)),
-        deployed=outage.is_deployed(facts),
+        deployed=_is_deployed(facts),
         led_elsewhere=status.is_led_elsewhere(facts),
         user_space=tuple(name for name, host in facts.hosts.items() if is_up(host) and in_user_space(host)),
         in_swarm=status.in_swarm,
@@ -85,7 +85,7 @@ def summarize(facts: FleetFacts) -> State:
 
 
 def _describe_hosts(facts: FleetFacts, members: Mapping[str, Membership]) -> Iterator[HostState]:
-    advertise, past = addresses(facts)[0], set(unrouted(facts))
+    advertise, outside = addresses(facts)[0], set(unrouted(facts))
     for name in facts.fleet.names:
         host, member = facts.hosts[name], members[name]
         yield HostState(
@@ -95,16 +95,16 @@ def _describe_hosts(facts: FleetFacts, members: Mapping[str, Membership]) -> Ite
             member.registered,
             member.sees,
             member.role,
-            *(_describe_tunnel(host, past=name in past) if facts.fleet.tunnel else ("", True)),
+            *(_describe_tunnel(host, bypassed=name in outside) if facts.fleet.tunnel else ("", True)),
         )
 
 
-def _describe_tunnel(host: HostFacts, *, past: bool) -> tuple[str, bool]:
-    """In words, and whether all is well. ``past``: the host's overlay is not routed into it."""
+def _describe_tunnel(host: HostFacts, *, bypassed: bool) -> tuple[str, bool]:
+    """In words, and whether all is well. ``bypassed``: the host's overlay is not routed into it."""
     tunnel = host.tunnel
     if not is_up(host):
         return "DOWN" if tunnel.settings else "MISSING", False
-    if past:
+    if bypassed:
         return "BYPASSED", False
     relays = ", relays" if tunnel.settings and tunnel.settings.relays else ""
     return f"{tunnel.answering} of {len(tunnel.entries)}{relays}", tunnel.answering == len(tunnel.entries)
@@ -113,8 +113,7 @@ def _describe_tunnel(host: HostFacts, *, past: bool) -> tuple[str, bool]:
 def _describe_networks(facts: FleetFacts, status: Status) -> Iterator[str]:
     listed: dict[tuple[str, str], list[str]] = {}
     for name in facts.fleet.names:
-        engine = facts.hosts[name].engine
-        for network in engine.networks if isinstance(engine, Engine) else ():
+        for network in facts.hosts[name].networks:
             if network.driver == "overlay":
                 line = f"{network.name} {', '.join(network.subnets)} ({network.scope}, id {network.id[:12]})"
                 listed.setdefault((network.name, line), []).append(name)
@@ -126,3 +125,49 @@ def _describe_engine(engine: Engine | Absent) -> str:
     if isinstance(engine, Absent):
         return "no Docker"
     return f"{engine.version} {'up' if engine.running else 'HANGS' if engine.hangs else 'DOWN'}"
+
+
+def _is_deployed(facts: FleetFacts) -> bool:
+    """Whether any host has, or once had, a part in an overlay."""
+    return any(
+        host.before is not None
+        or host.member.there
+        or (isinstance(host.unit, Unit) and host.unit.will_use_store)
+        or host.tunnel.settings
+        for host in facts.hosts.values()
+    )
+
+
+def _down(facts: FleetFacts, members: Mapping[str, Membership]) -> Iterator[tuple[str, str]]:
+    """The lowest thing that is down on each host; then, under "", what is down for all. Without a deployment
+    only an engine can be down."""
+    deployed, outside, blind = _is_deployed(facts), set(unrouted(facts)), unseen(facts.views)
+    for name in facts.fleet.names:
+        host = facts.hosts[name]
+        what = _engine_down(host, deployed=deployed)
+        if deployed and not what and facts.fleet.tunnel:
+            what = _tunnel_down(host, bypassed=name in outside)
+        if deployed and not what:
+            what = members[name].down
+        if not what and name in blind:
+            what = "the gossip lacks some engines"
+        if what:
+            yield name, what
+    status = backend_of(facts.fleet).status
+    if deployed and not status.is_led_elsewhere(facts) and (what := status.down(facts)):
+        yield "", what
+
+
+def _engine_down(host: HostFacts, *, deployed: bool) -> str:
+    if not isinstance(host.engine, Engine):
+        return "Docker is not installed" if deployed else ""
+    return "" if host.engine.running else "the engine hangs" if host.engine.hangs else "the engine is down"
+
+
+def _tunnel_down(host: HostFacts, *, bypassed: bool) -> str:
+    if not is_up(host):
+        return "the tunnel is down" if host.tunnel.settings else "the tunnel is missing"
+    if bypassed:
+        return "the overlay bypasses the tunnel"
+    silent = len(host.tunnel.entries) - host.tunnel.answering
+    return "peers of the tunnel are silent" if silent else ""

@@ -13,7 +13,6 @@ from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.place import refuse_one, refuse_without_network, stands
 from overweave.overlay.proof.run import prove
 from overweave.remote.apply.run import apply
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, ProvideImage, Stage, make_plan
 
@@ -39,9 +38,8 @@ def validate(session: Session, choice: Choice) -> Matrix:
     facts = gather_facts(session)
     with causes_first(session, facts):
         refuse_without_network(session, facts, choice)
-    new = choice.fresh or len(stands(facts) | backend_of(facts.fleet).drained(facts)) < len(
-        session.fleet.names
-    )
+    without_probe = stands(facts) | backend_of(facts.fleet).drained(facts)
+    new = choice.fresh or len(without_probe) < len(session.fleet.names)
     if bridges := gateway_bridge.make_bridge_first(Plan(), facts, session.fleet.names if new else ()):
         apply(bridges, world(session))
     with probing(session, facts, new=new):
@@ -55,26 +53,12 @@ def probing(session: Session, facts: FleetFacts, *, new: bool) -> Iterator[None]
     image = session.fleet.images.probe
     if new:
         refuse(missing_archives(session.fleet))
-    lacking = [
-        name
-        for name in session.fleet.names
-        if new
-        and isinstance(engine := facts.hosts[name].engine, Engine)
-        and engine.running
-        and listed_name(image) not in engine.images
-    ]
+    running = {name: engine for name, engine in facts.engines.items() if new and engine.running}
+    lacking = [name for name, engine in running.items() if listed_name(image) not in engine.images]
     archive = session.fleet.images.archive_of(image)
-    apply(
-        make_plan(
-            Stage(
-                "left over", tuple(p for host in facts.hosts.values() for p in remove_left_over_probes(host))
-            ),
-            Stage(
-                "image", tuple(ProvideImage(name, "the proof runs it", image, archive) for name in lacking)
-            ),
-        ),
-        world(session),
-    )
+    left_over = tuple(step for host in facts.hosts.values() for step in remove_left_over_probes(host))
+    images = tuple(ProvideImage(name, "the proof runs it", image, archive) for name in lacking)
+    apply(make_plan(Stage("left over", left_over), Stage("image", images)), world(session))
     try:
         yield
     finally:

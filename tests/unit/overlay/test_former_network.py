@@ -10,7 +10,7 @@ from tests.golden.test_plans import deployed
 from overweave.core.errors import EngineError
 from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel
-from overweave.overlay.former_network import bring_back_anchors
+from overweave.overlay.changes import bring_back_anchors
 from overweave.overlay.plan import plan_deployment
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts

@@ -10,8 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.golden.site import Site, inventory_of
 
-from overweave.overlay.free_subnets import Spans, free_bridge_subnet, free_overlay_subnet, swarm_pool
-from overweave.overlay.reachable import known
+from overweave.overlay.free_subnets import Spans, free_bridge_subnet, free_overlay_subnet, known, swarm_pool
 from overweave.remote.facts.interfaces import Interface, Interfaces, Route
 from overweave.remote.facts.peers import Peers
 

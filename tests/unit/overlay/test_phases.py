@@ -14,7 +14,7 @@ from overweave.backends.cluster_store import teardown as store_teardown
 from overweave.backends.swarm import deploy as swarm
 from overweave.backends.swarm import leave as leave_swarm
 from overweave.backends.swarm import teardown as swarm_teardown
-from overweave.hosts.migrate import finish, to_store, to_swarm
+from overweave.hosts.migrate import to_store, to_swarm
 from overweave.overlay.phases import make_plan_of
 from overweave.remote.steps import AwaitLeader, Stage
 
@@ -31,7 +31,6 @@ MODULES = (
     leave_swarm,
     to_swarm,
     to_store,
-    finish,
 )
 """Each has its list at the top, and its phases below."""
 

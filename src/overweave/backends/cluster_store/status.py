@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from overweave.core.printable import one_line
-from overweave.overlay.addresses import addresses
+from overweave.overlay.addresses import addresses, own_addresses
 from overweave.overlay.backend_status import Membership, Status, Words
-from overweave.overlay.outage import own_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.gossip.islands import unseen

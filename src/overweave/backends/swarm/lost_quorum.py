@@ -9,8 +9,8 @@ from overweave.core.errors import UsageError, refuse
 from overweave.core.findings import Finding, error, refusals, warning
 from overweave.core.model import Fleet
 from overweave.overlay import changes, restarts
-from overweave.overlay.answering import answering
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.leaving import answering
 from overweave.overlay.network import users_containers
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.roles import default_servers

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from overweave.core.printable import one_line
+from overweave.overlay.addresses import own_addresses
 from overweave.overlay.backend_status import Membership, Status, Words
-from overweave.overlay.outage import own_addresses
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts

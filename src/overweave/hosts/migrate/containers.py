@@ -1,10 +1,11 @@
-"""How a host's containers come to the networks of the other side, and run again. Pure."""
+"""Stops a host's containers, moves them to the networks of the other backend, and starts them again. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from overweave.overlay import anchor
+from overweave.overlay.network import remove_left_over_probes
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.swarm.migration import Seat, Wired
 from overweave.remote.steps import (
@@ -14,6 +15,7 @@ from overweave.remote.steps import (
     Stage,
     StartContainers,
     Step,
+    StopContainers,
 )
 
 from .turn import Site
@@ -22,20 +24,34 @@ BESIDE = "container:"
 """The network mode of a container that uses another container's network begins with this."""
 
 
+def plan_stop(site: Site, name: str, backend: str, also: Iterable[Step] = ()) -> Stage:
+    """Remove the anchor, and stop the users' containers. ``backend``: the one that the host leaves."""
+    host = site.host(name)
+    # The anchor goes before anything stops: a host without one is a host whose turn is not over.
+    steps: list[Step] = [*remove_left_over_probes(host)]
+    for container in anchor.existing_anchors(site.fleet, host.engine):
+        steps.append(RemoveContainer(name, f"its network goes with the {backend}", container.name))
+    steps += also
+    if names := site.stops(name):
+        why = f"their networks go with the {backend}, and the engine restarts"
+        steps.append(StopContainers(name, why, names))
+    return Stage("containers that stop", tuple(steps))
+
+
 def plan_reconnections(site: Site, name: str, *, to_store: bool) -> list[RewireContainer]:
     """Steps that move a host's containers to the networks of the store, or of the swarm."""
     before = site.notes[name].containers
     steps = []
     for container, now in sorted(site.state[name].containers.items()):
-        noted = before[container].seats if container in before else {}
+        recorded = before[container].seats if container in before else {}
         leave, join = [], {}
-        for network, seat in {**now.seats, **noted}.items():
+        for network, seat in {**now.seats, **recorded}.items():
             current = now.seats.get(network)
             if current is not None and _has_moved(site, network, current, to_store=to_store):
                 continue
             if current is not None:
                 leave.append(network)
-            keeps_address = network in noted or not to_store
+            keeps_address = network in recorded or not to_store
             join[network] = dict(seat.settings) if keeps_address else _without_address(seat)
         if join:
             why = "the container keeps its aliases and addresses"

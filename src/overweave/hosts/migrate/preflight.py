@@ -16,6 +16,7 @@ from overweave.core.names import SWARM_NAMES, fits_swarm
 from overweave.overlay.free_subnets import swarm_pool
 from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
 from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.migration import Overlay, Wired
 from overweave.remote.facts.swarm.records import INGRESS
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
@@ -25,8 +26,7 @@ from .turn import Site
 
 def findings(site: Site) -> list[Finding]:
     """Errors prevent the migration. A warning says what a network loses in a swarm."""
-    nodes = frozenset(advertise.node for advertise in site.advertise.values())
-    outsiders = [*store.elsewhere(site.facts), *store.others(site.facts, nodes)]
+    outsiders = [*store.elsewhere(site.facts), *store.others(site.facts, site.nodes)]
     return [*outsiders, *_hosts(site), *_networks(site), *_containers(site), *_addresses(site)]
 
 
@@ -42,49 +42,37 @@ def _hosts(site: Site) -> Iterator[Finding]:
         engine, unit = host.engine, host.unit
         if not isinstance(engine, Engine) or not isinstance(unit, Unit):
             yield error("move.engine", "Docker is not installed on this host", host=name)
-            continue
-        if site.state[name].note:
-            if site.joined(name) and not engine.member.active:
-                why = engine.member.error or "see `docker info` on the host"
-                yield error(
-                    "move.swarm",
-                    f"the engine's state in the swarm is {engine.member.state}",
-                    fix=why,
-                    host=name,
-                )
-            continue
-        if not engine.running:
+        elif not site.state[name].note:
+            for check, seen, fix in _obstacles(host, engine, unit):
+                yield error(check, seen, fix=fix, host=name)
+            swarm = site.fleet.swarm
+            yield from ignored_settings(host, port=swarm.port, pool=swarm.pool is not None)
+        elif engine.member.there and not engine.member.active:
+            seen = f"the engine's state in the swarm is {engine.member.state}"
             yield error(
-                "move.engine", "the engine is down", fix="start it: `systemctl start docker`", host=name
+                "move.swarm", seen, fix=engine.member.error or "see `docker info` on the host", host=name
             )
-        elif engine.member.there:
-            yield error(
-                "move.swarm",
-                "the host is already in a swarm, which this migration did not make",
-                fix="run `docker swarm leave` there if nothing needs that swarm, or leave the host out",
-                host=name,
-            )
-        elif placement.kind_known_to(host) == ETCD:
-            yield error(
-                "move.store",
-                "the engine uses a store in etcd, and only a store in Consul can be migrated",
-                fix="run `fab destroy-overlay`, then `fab deploy-overlay --backend swarm`",
-                host=name,
-            )
-        elif STORE_FLAG not in unit.drop_in:
-            yield error(
-                "move.flags",
-                "the engine has a cluster store that Overweave did not configure"
-                if unit.uses_store
-                else "the engine has no cluster store",
-                fix="remove the cluster flags from its unit or daemon.json, then run `fab deploy-overlay`"
-                if unit.uses_store
-                else "run `fab deploy-overlay` first, or leave the host out and `fab add-host` it afterwards",
-                host=name,
-            )
-        if why := no_swarm(host, engine) if engine.running else "":
-            yield error("move.engine", f"the host has {why}", fix="see `fab backends`", host=name)
-        yield from ignored_settings(host, port=site.fleet.swarm.port, pool=site.fleet.swarm.pool is not None)
+
+
+def _obstacles(host: HostFacts, engine: Engine, unit: Unit) -> Iterator[tuple[str, str, str]]:
+    """The check, what was seen, and the fix, for a host that has not begun to move."""
+    if not engine.running:
+        yield "move.engine", "the engine is down", "start it: `systemctl start docker`"
+        return
+    if engine.member.there:
+        fix = "run `docker swarm leave` there if nothing needs that swarm, or leave the host out"
+        yield "move.swarm", "the host is already in a swarm, which this migration did not make", fix
+    elif placement.kind_known_to(host) == ETCD:
+        fix = "run `fab destroy-overlay`, then `fab deploy-overlay --backend swarm`"
+        yield "move.store", "the engine uses a store in etcd, and only a store in Consul can be migrated", fix
+    elif STORE_FLAG not in unit.drop_in and unit.uses_store:
+        fix = "remove the cluster flags from its unit or daemon.json, then run `fab deploy-overlay`"
+        yield "move.flags", "the engine has a cluster store that Overweave did not configure", fix
+    elif STORE_FLAG not in unit.drop_in:
+        fix = "run `fab deploy-overlay` first, or leave the host out and `fab add-host` it afterwards"
+        yield "move.flags", "the engine has no cluster store", fix
+    if why := no_swarm(host, engine):
+        yield "move.engine", f"the host has {why}", "see `fab backends`"
 
 
 def _networks(site: Site) -> Iterator[Finding]:

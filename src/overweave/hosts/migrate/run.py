@@ -1,5 +1,5 @@
 """`fab migrate`: move a fleet from its cluster store to a swarm in place, host by host, with a proof after
-each one. The way back works as long as the store exists."""
+each one. A rollback works as long as the store exists."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from overweave.backends.cluster_store.preflight import store
 from overweave.core.errors import EngineError, OverweaveError, Refused, refuse
 from overweave.core.findings import Finding, refusals
-from overweave.core.model import CONSUL, SWARM, Fleet
+from overweave.core.model import CONSUL, SWARM
 from overweave.core.parallel import each
 from overweave.overlay import changes
 from overweave.overlay.converge import converge
@@ -28,10 +28,8 @@ from overweave.remote.facts.swarm.nodes import SwarmFacts
 from overweave.remote.steps import Plan
 
 from . import preflight as migration_preflight
-from .finish import finish
-from .losses import refusals_for_losses
-from .to_store import to_store
-from .to_swarm import to_swarm
+from .to_store import refusals_for_losses, to_store
+from .to_swarm import finish, to_swarm
 from .turn import Site, Turn
 
 BETWEEN = ("pairs.", "kernel.", "firewall.", "resources.", "identity.", "travel.")
@@ -113,7 +111,7 @@ def carry_out(session: Session, migration: Migration, before: Callable[[Turn], N
 def make_finish(session: Session) -> Plan:
     """Raises `Refused` unless all hosts have moved."""
     site = gather_site(session)
-    if not any(host.note for host in site.state.values()):
+    if not site.has_begun:
         return Plan()
     left = [turn.host for turn in _turns_to_swarm(site) if turn.host]
     if left:
@@ -121,8 +119,7 @@ def make_finish(session: Session) -> Plan:
             f"these hosts have not moved yet: {', '.join(left)}",
             hint="run `fab migrate --to swarm` to go on, or `fab migrate --to consul` to go back",
         )
-    nodes = frozenset(advertise.node for advertise in site.advertise.values())
-    refuse(refusals([] if site.fleet.store.external else store.others(site.facts, nodes)))
+    refuse(refusals([] if site.fleet.store.external else store.others(site.facts, site.nodes)))
     return finish(site)
 
 
@@ -135,15 +132,11 @@ def finish_migration(session: Session, plan: Plan) -> Matrix:
 def _check(session: Session, site: Site) -> list[Finding]:
     problems = migration_preflight.findings(site)
     if any(map(site.has_flags, site.fleet.names)) and not refusals(problems):
-        wanted = _fleet_in_swarm(site)
+        hosts = tuple(replace(host, manager=host.name in site.managers) for host in site.fleet.hosts)
+        wanted = replace(site.fleet, backend=SWARM, hosts=hosts)
         facts = gather_details(session.with_fleet(wanted), site.facts.with_fleet(wanted))
         problems += [finding for finding in findings(facts) if finding.check.startswith(BETWEEN)]
     return problems
-
-
-def _fleet_in_swarm(site: Site) -> Fleet:
-    hosts = tuple(replace(host, manager=host.name in site.managers) for host in site.fleet.hosts)
-    return replace(site.fleet, backend=SWARM, hosts=hosts)
 
 
 def _turns_to_swarm(site: Site) -> tuple[Turn, ...]:
@@ -153,11 +146,10 @@ def _turns_to_swarm(site: Site) -> tuple[Turn, ...]:
 def _proven(session: Session, to: str, turn: Turn) -> Matrix:
     matrix = _prove(session, to, turn.proves)
     if not matrix.green:
-        pairs = ", ".join(f"{p.source} -> {p.target} ({' '.join(p.failed)})" for p in matrix.red[:10])
         causes = "".join(f"\n    {cause.summary}" for cause in matrix.causes[:3])
         raise OverweaveError(
-            f"after {turn.host} had moved, the proof failed for {pairs}: the other hosts were not touched"
-            f"{causes}",
+            f"after {turn.host} had moved, the proof failed for {changes.red_pairs(matrix.red)}: "
+            f"the other hosts were not touched{causes}",
             hint="fix that and run the same command again, or go back: `fab migrate --to consul`",
         )
     return matrix

@@ -1,43 +1,44 @@
-"""The way back from a swarm to the store that still exists, phase by phase: the hosts that moved last go
-first. Pure."""
+"""The rollback from a swarm to the store, phase by phase: the hosts that moved last go first. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 
 from overweave.backends.cluster_store import drop_in
-from overweave.overlay import anchor, boot_unit
-from overweave.overlay.network import remove_left_over_probes
+from overweave.backends.swarm.nodes import foreign_nodes
+from overweave.backends.swarm.staying import list_contents
+from overweave.core.errors import Refused
+from overweave.overlay import boot_unit
 from overweave.overlay.phases import make_plan_of
-from overweave.remote.facts.before import MOVE
 from overweave.remote.facts.docker_unit import Unit
+from overweave.remote.facts.swarm.contents import Contents, Service
+from overweave.remote.facts.swarm.nodes import SwarmFacts
 from overweave.remote.steps import (
     AwaitLeader,
     ChangeRole,
     LeaveSwarm,
     PassGate,
     RemoveContainer,
-    RemoveFile,
     RemoveNode,
     RestartEngine,
     RewireContainer,
     Stage,
     Step,
-    StopContainers,
     make_plan,
 )
 
-from .containers import plan_anchor, plan_connections, plan_reconnections
+from .containers import plan_anchor, plan_connections, plan_reconnections, plan_stop
 from .to_swarm import address_holders
 from .turn import Site, Turn
 
 WHY = "the host goes back to the store"
+SERVICE = "com.docker.swarm.service.name"
 
 
 def to_store(site: Site) -> tuple[Turn, ...]:
-    """The turns that are left; none if no host has a note of a migration."""
+    """The turns that are left; none if no host has begun to migrate."""
     phases = (
         install_boot_unit,
         stop_containers,
@@ -47,23 +48,23 @@ def to_store(site: Site) -> tuple[Turn, ...]:
         reconnect_containers,
         run_anchor,
     )
-    if not any(host.note for host in site.state.values()):
+    if not site.has_begun:
         return ()
     turns = []
-    back = [name for name in site.order if site.uses_store(name) and not site.joined(name)]
+    back = [name for name in site.order if site.host(name).uses_store and not site.joined(name)]
     for name in reversed(site.order):
         back += [name] if name not in back else []
         move = MoveBack(site, name, tuple(back))
         stops = site.stops(name) if move.restarts else ()
         proves = tuple(sorted(back)) if len(back) > 1 else ()
         turns.append(Turn(name, make_plan_of(phases, move), stops, proves))
-    turns.append(Turn("", make_plan(remove_notes(site))))
+    turns.append(Turn("", make_plan(site.remove_notes("the host is as it was before"))))
     return tuple(turn for turn in turns if turn.plan)
 
 
 @dataclass(frozen=True)
 class MoveBack:
-    """One host's way back to the store. ``back``: the hosts that use the store afterwards, with this one."""
+    """One host's rollback to the store. ``back``: the hosts that use the store afterwards, with this one."""
 
     site: Site
     name: str
@@ -73,9 +74,8 @@ class MoveBack:
     def restarts(self) -> bool:
         """Whether the engine restarts, and all containers of the host stop. An interrupted run may have
         removed the flags from the unit while the engine still uses them."""
-        unit = self.site.host(self.name).unit
-        has_flags = isinstance(unit, Unit) and unit.drop_in == self.site.notes[self.name].drop_in
-        return not (has_flags and self.site.uses_store(self.name))
+        host = self.site.host(self.name)
+        return not (host.uses_store and host.drop_in == self.site.notes[self.name].drop_in)
 
     @property
     def manager(self) -> str:
@@ -95,21 +95,12 @@ def install_boot_unit(move: MoveBack) -> Stage:
     return Stage("boot unit", tuple(boot_unit.install(name, site.host(name).boot, peers[name], peers)))
 
 
-def stop_containers(move: MoveBack) -> Stage:
+def stop_containers(move: MoveBack) -> Iterator[Stage]:
     """Remove the anchor, and stop the users' containers."""
     site, name = move.site, move.name
-    if not move.restarts:
-        return Stage("containers that stop", ())
-    # The anchor goes before anything stops, as in `to_swarm`.
-    steps: list[Step] = [*remove_left_over_probes(site.host(name))]
-    for container in anchor.existing_anchors(site.fleet, site.host(name).engine):
-        steps.append(RemoveContainer(name, "its network goes with the swarm", container.name))
-    if name == site.order[0]:
-        steps += (RemoveContainer(name, WHY, hold) for hold in address_holders(site))
-    if names := site.stops(name):
-        why = "their networks go with the swarm, and the engine restarts"
-        steps.append(StopContainers(name, why, names))
-    return Stage("containers that stop", tuple(steps))
+    if move.restarts:
+        holders = address_holders(site) if name == site.order[0] else ()
+        yield plan_stop(site, name, "swarm", (RemoveContainer(name, WHY, holder) for holder in holders))
 
 
 def leave_swarm(move: MoveBack) -> Iterator[Stage]:
@@ -161,7 +152,19 @@ def run_anchor(move: MoveBack) -> Stage:
     return Stage("anchor", tuple(plan_anchor(move.site, move.name, network, removed=move.restarts)))
 
 
-def remove_notes(site: Site) -> Stage:
-    """Remove the notes of how the hosts were: they are so again."""
-    hosts = (name for name in site.fleet.names if site.state[name].note)
-    return Stage("notes", tuple(RemoveFile(name, "the host is as it was before", MOVE) for name in hosts))
+def refusals_for_losses(site: Site, swarm: SwarmFacts | None) -> list[Refused]:
+    """Refuses the rollback while there are services, configs or foreign nodes: a cluster store has none of
+    these. ``swarm`` comes from a manager; without one, services are recognised by their tasks."""
+    if not site.has_begun or not any(map(site.joined, site.fleet.names)):
+        return []
+    hosts = [site.host(name) for name in site.fleet.names]
+    services = {c.labels[SERVICE] for h in hosts for c in h.containers if c.running and SERVICE in c.labels}
+    networks = {n.name for host in hosts for n in host.networks if n.scope == "swarm" and not n.is_ingress}
+    losses = list_contents(
+        (swarm.contents if swarm else None) or Contents(services=tuple(map(Service, sorted(services)))),
+        sorted(networks - site.networks.keys()),
+        [node.name for node in foreign_nodes(replace(site.facts, swarm=swarm))],
+    )
+    hint = "remove them first, or keep the swarm: `fab migrate --finish`"
+    what = f"the rollback removes the swarm, and with it {'; '.join(losses)}"
+    return [Refused(what, hint=hint)] if losses else []

@@ -1,4 +1,4 @@
-"""The way from the store to a swarm, phase by phase: one host after the other, the store's own last. Pure."""
+"""The migration to a swarm, phase by phase: one host after the other, the store's own last. Pure."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from overweave.backends.cluster_store import drop_in
+from overweave.backends.cluster_store.teardown import remove_store
 from overweave.core.command import Secret
 from overweave.core.model import MANAGER_PORT, SPEC_LABEL, spec_digest
 from overweave.core.names import container_name
 from overweave.overlay import anchor, boot_unit
-from overweave.overlay.network import remove_left_over_probes
+from overweave.overlay.images import remove_images
 from overweave.overlay.phases import make_plan_of
 from overweave.remote.facts.before import MOVE
 from overweave.remote.facts.docker_unit import Unit
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.swarm.migration import Overlay
 from overweave.remote.steps import (
     AwaitLeader,
@@ -23,18 +23,18 @@ from overweave.remote.steps import (
     InitSwarm,
     JoinSwarm,
     PassGate,
+    Plan,
     RemoveContainer,
     RestartEngine,
     RewireContainer,
     RunContainer,
     Stage,
     Step,
-    StopContainers,
     WriteSecret,
     make_plan,
 )
 
-from .containers import plan_anchor, plan_connections, plan_reconnections
+from .containers import plan_anchor, plan_connections, plan_reconnections, plan_stop
 from .turn import Site, Turn
 
 HOLD = "overweave-hold"
@@ -77,7 +77,7 @@ class Move:
 
     @property
     def first(self) -> str:
-        """The host that begins the swarm, and does what is done once for all hosts."""
+        """The host that creates the swarm, and does what is done once for all hosts."""
         return self.site.order[0]
 
     @property
@@ -87,7 +87,7 @@ class Move:
     @cached_property
     def restarts(self) -> bool:
         """Whether the engine restarts, and all containers of the host stop."""
-        return self.site.has_flags(self.name) or not self.site.runs(self.name)
+        return self.site.has_flags(self.name) or not self.site.host(self.name).running
 
     @cached_property
     def reconnections(self) -> list[RewireContainer]:
@@ -95,7 +95,7 @@ class Move:
 
 
 def write_notes(site: Site) -> Stage:
-    """Note on each host how its containers and networks are now."""
+    """Record on each host how its containers and networks are now."""
     hosts = (name for name in site.fleet.names if site.state[name].note is None)
     return Stage(
         "notes", tuple(WriteSecret(name, NOTE, MOVE, Secret(site.notes[name].text())) for name in hosts)
@@ -108,19 +108,10 @@ def install_boot_unit(move: Move) -> Stage:
     return Stage("boot unit", tuple(boot_unit.install(move.name, boot, move.address, {})))
 
 
-def stop_containers(move: Move) -> Stage:
+def stop_containers(move: Move) -> Iterator[Stage]:
     """Remove the anchor, and stop the users' containers."""
-    site, name = move.site, move.name
-    if not move.restarts:
-        return Stage("containers that stop", ())
-    # The anchor goes before anything stops: a host without one is a host whose turn is not over.
-    steps: list[Step] = [*remove_left_over_probes(site.host(name))]
-    for container in anchor.existing_anchors(site.fleet, site.host(name).engine):
-        steps.append(RemoveContainer(name, "its network goes with the store", container.name))
-    if names := site.stops(name):
-        why = "their networks go with the store, and the engine restarts"
-        steps.append(StopContainers(name, why, names))
-    return Stage("containers that stop", tuple(steps))
+    if move.restarts:
+        yield plan_stop(move.site, move.name, "store")
 
 
 def restart_engine_without_store(move: Move) -> Stage:
@@ -145,7 +136,7 @@ def wait_for_engine(move: Move) -> Stage:
 
 
 def join_swarm(move: Move) -> Stage:
-    """Begin the swarm on the first host; let each other one join it."""
+    """Create the swarm on the first host; let each other one join it."""
     site, name, first = move.site, move.name, move.first
     if site.joined(name):
         return Stage("the swarm", ())
@@ -159,9 +150,7 @@ def join_swarm(move: Move) -> Stage:
 
 def create_networks(move: Move) -> Stage:
     """Create all networks of the store in the swarm, on the first host."""
-    engine = move.site.host(move.first).engine
-    networks = engine.networks if isinstance(engine, Engine) else ()
-    existing = {network.name for network in networks if network.scope == "swarm"}
+    existing = {network.name for network in move.site.host(move.first).networks if network.scope == "swarm"}
     missing = {name: o for name, o in sorted(move.site.networks.items()) if name not in existing}
     creations = (
         CreateNetwork(move.first, "the store has it", n, network_spec(o)) for n, o in missing.items()
@@ -228,8 +217,7 @@ def address_holders(site: Site) -> list[str]:
     return [
         container.name
         for host in site.facts.hosts.values()
-        if isinstance(host.engine, Engine)
-        for container in host.engine.containers
+        for container in host.containers
         if container.name.startswith(f"{HOLD}-") and SPEC_LABEL in container.labels
     ]
 
@@ -268,3 +256,19 @@ def reconnect_containers(move: Move) -> Iterable[Stage]:
 def run_anchor(move: Move) -> Stage:
     """Run the anchor on the swarm's network. With it the host's turn is over."""
     return Stage("anchor", tuple(plan_anchor(move.site, move.name, "", removed=move.restarts)))
+
+
+def finish(site: Site) -> Plan:
+    """For a fleet whose hosts have all moved: remove the store, after which there is no rollback. An external
+    store stays as it is."""
+    why, store = "all hosts are in the swarm", site.fleet.store
+    steps: list[Step] = []
+    for host in map(site.host, site.fleet.names):
+        steps += remove_store(host, why)
+        if store.in_engine and not store.external:
+            steps += remove_images(host, (store.image,))
+    return make_plan(
+        Stage("addresses", tuple(RemoveContainer(site.order[0], why, one) for one in address_holders(site))),
+        Stage("the store", tuple(steps)),
+        site.remove_notes("without the store there is no rollback"),
+    )

@@ -10,12 +10,12 @@ from overweave.core.model import SWARM, Fleet
 from overweave.overlay.addresses import Advertise, addresses
 from overweave.overlay.backend import with_backend
 from overweave.overlay.network import users_containers
+from overweave.remote.facts.before import MOVE
 from overweave.remote.facts.docker_unit import Unit
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.migration import MoveNote, Moving, Overlay
-from overweave.remote.steps import Plan
+from overweave.remote.steps import Plan, RemoveFile, Stage
 
 
 @dataclass(frozen=True)
@@ -45,9 +45,17 @@ class Site:
     def advertise(self) -> Mapping[str, Advertise]:
         return addresses(self.facts)[0]
 
+    @property
+    def nodes(self) -> frozenset[str]:
+        return frozenset(advertise.node for advertise in self.advertise.values())
+
+    @property
+    def has_begun(self) -> bool:
+        return any(host.note for host in self.state.values())
+
     @cached_property
     def notes(self) -> Mapping[str, MoveNote]:
-        """The notes of all hosts, existing or still to be written."""
+        """How each host was before the migration, as recorded on it or still to be recorded."""
         return {name: self._note(name) for name in self.fleet.names}
 
     @property
@@ -82,30 +90,24 @@ class Site:
         unit = self.host(name).unit
         return isinstance(unit, Unit) and unit.will_use_store
 
-    def uses_store(self, name: str) -> bool:
-        unit = self.host(name).unit
-        return isinstance(unit, Unit) and unit.uses_store
-
-    def runs(self, name: str) -> bool:
-        engine = self.host(name).engine
-        return isinstance(engine, Engine) and engine.running
-
     def stops(self, name: str) -> tuple[str, ...]:
         """The users' containers that stop when the host's engine restarts."""
-        engine = self.host(name).engine
-        return users_containers(engine) if isinstance(engine, Engine) else ()
+        return users_containers(self.host(name).engine)
+
+    def remove_notes(self, why: str) -> Stage:
+        hosts = (name for name in self.fleet.names if self.state[name].note)
+        return Stage("notes", tuple(RemoveFile(name, why, MOVE) for name in hosts))
 
     def _note(self, name: str) -> MoveNote:
         move_note = self.state[name].note
         if move_note is not None:
             return move_note
         known = next((host.note for host in self.state.values() if host.note), None)
-        unit = self.host(name).unit
         networks = {overlay.name: overlay for host in self.state.values() for overlay in host.networks}
         wanted = with_backend(replace(self.fleet, backend=SWARM), self.facts.hosts)
         return MoveNote(
             networks=known.networks if known else networks,
             containers=dict(self.state[name].containers),
-            drop_in=unit.drop_in if isinstance(unit, Unit) else "",
+            drop_in=self.host(name).drop_in,
             managers=known.managers if known else wanted.managers,
         )

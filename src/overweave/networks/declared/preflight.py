@@ -12,9 +12,8 @@ from ipaddress import IPv4Network
 from overweave.core.declared_networks import BRIDGE, MACVLAN, ON_PARENT, WantedNetwork
 from overweave.core.findings import Finding, error, warning
 from overweave.overlay.backend import backend_of
-from overweave.overlay.free_subnets import free_bridge_subnet
+from overweave.overlay.free_subnets import common, free_bridge_subnet
 from overweave.overlay.preflight import advisories
-from overweave.overlay.reachable import common
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.known import Known

@@ -8,11 +8,12 @@ from ipaddress import IPv4Network
 from overweave.core.findings import Finding, error, warning
 from overweave.overlay.free_subnets import (
     FIRST_OF_POOL,
+    common,
     free_bridge_subnet,
     free_swarm_pool,
+    known,
 )
 from overweave.overlay.gateway_bridge import command, hosts_that_need_bridge
-from overweave.overlay.reachable import common, known
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.known import Known

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 
 from overweave.core.findings import Finding, error, warning
 from overweave.overlay.addresses import underlay_addresses
-from overweave.overlay.reachable import known
+from overweave.overlay.free_subnets import known
 from overweave.overlay.tunnel.connections import Pair, connections
 from overweave.overlay.tunnel.phases import missing_packages
 from overweave.remote.facts.fleet import FleetFacts
