@@ -1,16 +1,19 @@
-"""What every backend has to do, on real hosts. A new one gets a line in `ENGINES`."""
+"""What every backend has to do, on real hosts: each folder of backends/, and `minimal_backend`."""
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 from tests.lab import drill
-from tests.lab.bed import GREEN, NOTHING_TO_DO, SLOT, bed_of, differences, fresh
+from tests.lab.bed import CHECKOUT, GREEN, NOTHING_TO_DO, OVERWEAVE, SLOT, bed_of, differences, fresh
+from tests.lab.marks import CURRENT, long
 
 from overweave.core import registry
-from overweave.core.model import AUTO
+from overweave.core.model import AUTO, ETCD
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1200)]
-ENGINES = {"swarm": "28", "consul": "20.10-consul", "etcd": "20.10-etcd"}
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
+OLD_ENGINES = {"consul": "20.10-consul", "etcd": "20.10-etcd"}
 TWO, OF_TWO = ("-H", "host1,host2"), "2 of 2 directed pairs green"
 FLUSH = """\
 for ns in /var/run/docker/netns/1-*; do
@@ -20,10 +23,26 @@ done
 """
 
 
-@pytest.mark.parametrize("backend", sorted(registry.built_in().keys() - {AUTO}))
+def install_minimal(folder):
+    """Returns the environment in which a package with the minimal backend is installed."""
+    package = folder / "site/minimal-1.dist-info"
+    package.mkdir(parents=True)
+    (package / "METADATA").write_text("Name: minimal\nVersion: 1\n")
+    (package / "entry_points.txt").write_text(
+        "[overweave.backends]\nminimal = tests.lab.minimal_backend:BACKEND\n"
+    )
+    return {"PYTHONPATH": f"{package.parent}:{CHECKOUT}"}
+
+
+@pytest.mark.parametrize(
+    "backend", [*sorted(registry.built_in().keys() - {AUTO, ETCD}), "minimal", *long(ETCD)]
+)
 def test_the_life_of_an_overlay(backend, tmp_path):
-    lab = fresh(f"c{SLOT}", hosts=3, subnet=f"10.94.{SLOT}.0/24", engines=[ENGINES[backend]])
+    lab = fresh(f"c{SLOT}", hosts=3, subnet=f"10.94.{SLOT}.0/24", engines=[OLD_ENGINES.get(backend, CURRENT)])
     with bed_of(lab, tmp_path) as bed:
+        if backend == "minimal":
+            # The preloaded `fab` has its import path already.
+            bed.fab = partial(bed.fab, program=OVERWEAVE, environment=install_minimal(tmp_path))
         bed.write(bed.inventory.name, bed.wanted() | {"backend": backend})
         bed.make_clean()
         assert OF_TWO in bed.deploy(*TWO).ok().out
@@ -34,6 +53,8 @@ def test_the_life_of_an_overlay(backend, tmp_path):
         assert differences({"host3": bed.pristine["host3"]}, {"host3": bed.state()["host3"]}) == []
         assert GREEN in bed.fab("add-host", "host3", "--yes").ok().out
 
+        bed.fab("status").ok()
+        bed.fab("doctor").ok()
         bed.do("host2", FLUSH)
         assert bed.fab("doctor").status == 1
         bed.fab("repair", "--yes").ok()

@@ -46,6 +46,12 @@ def test_the_rule_of_the_page_is_made_of_signs_that_rules_know(written):
     assert rule.signs | rule.but <= known
 
 
+def test_the_backend_of_the_page_is_the_one_of_the_conformance_suite():
+    (shown,) = re.findall(r"^```py\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
+    imports, found, rest = (ROOT / "tests/lab/minimal_backend.py").read_text().partition(shown)
+    assert (found, rest, "\ndef " in imports) == (shown, "", False)
+
+
 def test_every_file_that_the_page_names_is_there():
     named = set(re.findall(r"`((?:src|tests|docs|scripts)/[\w./-]+)`", PAGE))
     assert named

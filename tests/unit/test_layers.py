@@ -1,8 +1,9 @@
-"""Imports go one way: the first three rules of the architecture, read off the source."""
+"""Imports go one way: the first four rules of the architecture, read off the source."""
 
 from __future__ import annotations
 
 import ast
+import re
 import sys
 from functools import cache
 from pathlib import Path
@@ -107,15 +108,15 @@ WANTED = ("core/model", "inventory/")
 """The inventory has keys for each backend, and the wanted state has their values."""
 QUESTIONS = {
     "in_swarm": (*BETWEEN_BACKENDS, *WANTED, "backends/swarm/"),
-    # A session opens the connections to a store.
-    "has_store": (*WANTED, "backends/cluster_store/", "overlay/session"),
-    "in_etcd": (*BETWEEN_BACKENDS, *WANTED, "backends/cluster_store/", "overlay/session"),
+    "has_store": (*WANTED, "backends/cluster_store/"),
+    "in_etcd": (*BETWEEN_BACKENDS, *WANTED, "backends/cluster_store/"),
     "backend": (
         *BETWEEN_BACKENDS,
         *WANTED,
         "backends/",
         "overlay/backend",
         "cli/fleet",
+        "cli/runner",
         "cli/report/new_inventory",
     ),
 }
@@ -130,6 +131,35 @@ def test_only_a_backend_knows_which_one_is_in_use():
         if isinstance(node, ast.Attribute) and not module.startswith(QUESTIONS.get(node.attr, ""))
     ]
     assert asked == []
+
+
+def test_only_a_backend_asks_for_managers_or_compares_nouns():
+    asked = [
+        (module, line)
+        for module in MODULES
+        if not module.startswith((*BETWEEN_BACKENDS, *WANTED, "backends/"))
+        for line in re.findall(
+            r"fleet\.managers.*|noun\W* (?:[=!]=|in) .*", (SOURCE / f"{module}.py").read_text()
+        )
+    ]
+    assert asked == []
+
+
+def test_shared_code_opens_no_client_of_a_store():
+    clients = ("remote/clients/consul", "remote/clients/etcd")
+    users = {module for module in MODULES for _, what in imports(module) if what.startswith(clients)}
+    assert {m for m in users if not m.startswith("remote/")} == {"backends/cluster_store/connection"}
+
+
+def test_only_a_session_changes_its_fields():
+    assigned = [
+        (module, ast.unparse(node))
+        for module in MODULES
+        for node in nodes(module)
+        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
+        if ast.unparse(node.value).rpartition(".")[2] == "session"
+    ]
+    assert assigned == []
 
 
 def test_only_tasks_import_a_backend():

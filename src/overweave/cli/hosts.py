@@ -14,9 +14,8 @@ from overweave.cli.report.hosts import change
 from overweave.core.errors import UsageError
 from overweave.core.model import Fleet, Host
 from overweave.core.wording import comma_list
-from overweave.hosts import add, remove, remove_dead
-from overweave.hosts.change import Change
-from overweave.hosts.replace import make_replace, swap
+from overweave.hosts import membership
+from overweave.hosts.membership import Change
 from overweave.inventory.decode import decode_text
 from overweave.inventory.hosts_option import parse_host
 from overweave.inventory.yaml_text import lines_of
@@ -60,14 +59,14 @@ def add_host(c: FleetContext, host: str, options: Options = CHANGING_NETWORK) ->
         )
     with start(c, options, among=wanted) as run:
         if options.dry_run:
-            run.show_plan(add.make_add(run.session, names))
+            run.show_plan(membership.make_add(run.session, names))
             return
 
         def before(plan: Plan) -> None:
             if plan:
                 run.ask(run.text_of(plan), text.interruptions(plan))
 
-        result = add.add(run.session, names, before)
+        result = membership.add(run.session, names, before)
         listed = ", ".join(names)
         done = f"added: {listed}" if result.plan else f"nothing to do: {listed} is up to date, and proven"
         _conclude(run, "host-added", names, result, done)
@@ -116,9 +115,9 @@ def remove_host(
         untuning = Plan() if dead else make_untuning(session, [name])
         if options.dry_run:
             plan, _ = (
-                remove_dead.make_forget(session, name, known, address=address)
+                membership.make_forget(session, name, known, address=address)
                 if dead
-                else remove.make_leave(session, name, disconnect=disconnect)
+                else membership.make_leave(session, name, disconnect=disconnect)
             )
             plan = Plan(untuning.stages + plan.stages)
             run.show(text.plan(plan, among.names), data.plan(plan))
@@ -130,9 +129,9 @@ def remove_host(
                 untune(session, untuning)
 
         result = (
-            remove_dead.forget(session, name, known, before, address=address)
+            membership.forget(session, name, known, before, address=address)
             if dead
-            else remove.leave(session, name, before, disconnect=disconnect)
+            else membership.leave(session, name, before, disconnect=disconnect)
         )
         result = replace(result, plan=Plan(untuning.stages + result.plan.stages))
         done = f"{name} is out of the overlay" if result.plan else f"nothing to do: no host knows {name}"
@@ -168,7 +167,7 @@ def replace_host(c: FleetContext, host: str, options: Options = CHANGING_NETWORK
     _without(wanted, known)
     with start(c, options, among=wanted) as run:
         if options.dry_run:
-            gone, added, _ = make_replace(run.session, known.name, address=address)
+            gone, added, _ = membership.make_replace(run.session, known.name, address=address)
             run.show_plan(Plan(gone.stages + added.stages))
             return
 
@@ -176,7 +175,7 @@ def replace_host(c: FleetContext, host: str, options: Options = CHANGING_NETWORK
             if plan:
                 run.ask(run.text_of(plan), _question(known.name, plan, dead=True))
 
-        result = swap(run.session, known.name, before, address=address)
+        result = membership.swap(run.session, known.name, before, address=address)
         _conclude(run, "host-replaced", (known.name,), result, f"replaced: {known.name}")
 
 

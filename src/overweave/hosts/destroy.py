@@ -31,7 +31,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import ip
 from overweave.remote.steps import Plan, some
 
-from . import remove_dead
+from .membership import make_forget
 
 ON_ITS_OWN = f"rm {DROP_IN_FOLDER}/*-overweave.conf; systemctl daemon-reload; systemctl restart docker"
 """The command that lets an engine go on without a store that does not answer (measured with 20.10.5)."""
@@ -142,7 +142,7 @@ class _Dead:
         return make_teardown(self.session, facts, alone=alone)
 
     def forget(self) -> Plan:
-        plans = (remove_dead.make_forget(self.session, host.name, host)[0] for host in self.hosts)
+        plans = (make_forget(self.session, host.name, host)[0] for host in self.hosts)
         return Plan(tuple(stage for plan in plans for stage in plan.stages))
 
     def refuse_unless_gone(self, facts: FleetFacts) -> None:

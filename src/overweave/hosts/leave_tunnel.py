@@ -23,7 +23,7 @@ from overweave.remote.apply.run import apply
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage, some
 
-from .change import Before
+from .membership import Before
 
 
 def known_inside(facts: FleetFacts) -> list[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from overweave.remote.facts.fleet import FleetFacts
 
@@ -34,8 +35,8 @@ class Status:
     """The defaults know only which engines take part."""
 
     words = Words()
-    in_swarm = False
-    """The value of this field of the JSON report."""
+    data: ClassVar[dict[str, object]] = {"in_swarm": False}
+    """Its own fields of the JSON report."""
 
     def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
         from .backend import backend_of

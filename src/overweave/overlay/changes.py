@@ -81,9 +81,9 @@ def red_pairs(red: Sequence[Pair]) -> str:
 def proven(session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY) -> Matrix:
     """The proof after a change. `again.prove_until_settled` says what follows a red one.
 
-    An engine keeps the FDB entry of a container that is gone. If another host gets the container's address, packets
-    go astray until somebody removes the entry (moby#52661; measured with two anchors that were replaced and got
-    each other's addresses).
+    An engine keeps the FDB entry of a container that is gone. If another host gets the container's address,
+    packets go astray until somebody removes the entry (moby#52661; measured with two anchors that were
+    replaced and got each other's addresses).
     """
     known = [facts]
     return prove_until_settled(

@@ -51,7 +51,7 @@ class State:
     led_elsewhere: bool = False
     user_space: tuple[str, ...] = ()
     """Hosts whose tunnel runs in wireguard-go."""
-    in_swarm: bool = False
+    data: Mapping[str, object] = field(default_factory=dict)
 
     @property
     def healthy(self) -> bool:
@@ -80,7 +80,7 @@ def summarize(facts: FleetFacts) -> State:
         deployed=_is_deployed(facts),
         led_elsewhere=status.is_led_elsewhere(facts),
         user_space=tuple(name for name, host in facts.hosts.items() if is_up(host) and in_user_space(host)),
-        in_swarm=status.in_swarm,
+        data=status.data,
     )
 
 

@@ -8,8 +8,7 @@ from tests.unit.sessions import NETWORK, Fleet
 
 from overweave.core.errors import EngineError, OverweaveError, Refused
 from overweave.core.model import Access, Host
-from overweave.hosts.remove import leave, make_leave
-from overweave.hosts.remove_dead import forget, make_forget
+from overweave.hosts.membership import forget, leave, make_forget, make_leave
 from overweave.remote.facts.swarm.nodes import parse_member
 from overweave.remote.steps import ChangeRole, LeaveNetwork, LeaveSwarm, Plan, RemoveNode
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import ClassVar
+
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import own_addresses
 from overweave.overlay.backend_status import Membership, Status, Words
@@ -15,7 +17,7 @@ from .nodes import drained, foreign_nodes, hosts_by_node
 
 class SwarmStatus(Status):
     words = Words("swarm", "manager of the swarm", "is a manager")
-    in_swarm = True
+    data: ClassVar[dict[str, object]] = {"in_swarm": True}
 
     def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
         ready, found = _count_ready(facts), {}

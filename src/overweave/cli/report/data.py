@@ -257,4 +257,5 @@ def backends(result: Abilities) -> dict[str, Any]:
 def state(result: State) -> dict[str, Any]:
     values = asdict(result)
     del values["words"]  # They are for people.
+    values |= values.pop("data")
     return {"version": VERSION, "kind": "status", "healthy": result.healthy, **values}

@@ -106,7 +106,7 @@ def _judge_plane(facts: FleetFacts, plane: _Plane) -> Iterator[_Verdict]:
             continue
         own = own_address(facts.hosts[name], plane.advertise[name].address)
         tables = machine.firewall.tables
-        few = {*samples.peers(name, address_ranges(tables)), *fleet.servers, *fleet.managers, *plane.routers}
+        few = {*samples.peers(name, address_ranges(tables)), *fleet.control_plane, *plane.routers}
         for outgoing in (False, True):
             tried = _needed(fleet, name, few, plane, outgoing=outgoing)
             if not any(any(drops(tables, packet)) for packet, _ in tried):

@@ -64,7 +64,7 @@ def listens(facts: FleetFacts) -> dict[str, tuple[Listen, ...]]:
     """The ports to measure, by the host that listens."""
     fleet = facts.fleet
     by_host = {}
-    servers = {*fleet.servers, *fleet.managers}
+    servers = fleet.control_plane
     for name, needed in needs_by_host(facts).items():
         quiet = backend_of(fleet).checks.logs_pings(facts.hosts[name])
         engine = facts.hosts[name].engine
