@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from contextlib import suppress
+from ipaddress import IPv4Network
+
 from .model import VXLAN_OVERHEAD
 
 IPV6_HEADER_EXTRA = 20
@@ -25,3 +29,12 @@ def without_port(endpoint: str) -> str:
 def vxlan_overhead(address: str) -> int:
     """Bytes that VXLAN adds to each packet of a container, on its way to a host at this address."""
     return VXLAN_OVERHEAD + (IPV6_HEADER_EXTRA if is_ipv6(address) else 0)
+
+
+def ipv4_networks(subnets: Iterable[str]) -> list[IPv4Network]:
+    """Those of an engine's subnets that are IPv4."""
+    networks = []
+    for subnet in subnets:
+        with suppress(ValueError):
+            networks.append(IPv4Network(subnet, strict=False))
+    return networks

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 class Presence:
     """A network on one host. ``vnis`` come from its vxlan devices there and from its engine.
 
-    ``endpoints`` counts those on this host, None if the engine did not say. ``listed`` is false if containers
-    are on the network but the engine does not list it.
+    ``endpoints`` counts those on this host, None if the engine did not report it. ``listed`` is false if
+    containers are on the network but the engine does not list it.
     """
 
     id: str

@@ -1,18 +1,18 @@
-"""`fab networks`: look at all hosts at once, and put their networks into one overview."""
+"""`fab networks`: inspect all hosts at once, and put their networks into one overview."""
 
 from __future__ import annotations
 
 import difflib
-from collections.abc import Iterable, Iterator
 
 from overweave.core.errors import UsageError
+from overweave.core.grouping import grouped
 from overweave.core.parallel import each
 from overweave.core.printable import one_line
 from overweave.overlay.session import Session
 from overweave.remote.facts import networks as facts
 from overweave.remote.facts.networks import HostNetworks
 
-from .model import Overview, Presence
+from .model import Overview
 from .records import Record, records_of
 from .table import notes, rows
 from .tree import tree
@@ -33,11 +33,7 @@ def list_networks(session: Session, *, network: str = "", devices: bool = False)
         names, lambda n: facts.gather_networks(session.hosts[n], devices=devices), cancel=session.cancel
     )
     problems: dict[str, tuple[str, ...]] = {name: (e.message,) for name, e in outcome.errors.items()}
-    problems |= {
-        name: host_networks.problems
-        for name, host_networks in outcome.values.items()
-        if host_networks.problems
-    }
+    problems |= {name: answer.problems for name, answer in outcome.values.items() if answer.problems}
     return overview(names, outcome.values, problems, network=network, devices=devices)
 
 
@@ -49,18 +45,17 @@ def overview(
     network: str = "",
     devices: bool = False,
 ) -> Overview:
-    """The overview of the hosts' answers."""
-    known = {host: records_of(host_networks) for host, host_networks in answers.items()}
+    known = {host: records_of(answer) for host, answer in answers.items()}
     if network:
         known = _narrowed(known, network, problems)
     table = rows(answers, known)
-    order = {row_id: at for at, row in enumerate(table) for row_id in _ids(row.hosts.values())}
+    order = {presence.id: at for at, row in enumerate(table) for presence in row.hosts.values()}
     trees = None
     if devices:
         trees = tuple(
-            tree(host_networks, sorted(known[host], key=lambda r: order[r.fact.id]), whole=not network)
-            for host, host_networks in answers.items()
-            if host_networks.containers is not None or host_networks.networks is not None
+            tree(answer, sorted(known[host], key=lambda r: order[r.fact.id]), whole=not network)
+            for host, answer in answers.items()
+            if answer.containers is not None or answer.networks is not None
         )
     wrong = (
         [(host, words) for host, of_host in known.items() for record in of_host for words in record.wrong]
@@ -72,11 +67,7 @@ def overview(
         rows=table,
         problems=problems,
         wrong=tuple(wrong),
-        notes=tuple(
-            notes(
-                table, [host for host, host_networks in answers.items() if host_networks.networks is not None]
-            )
-        ),
+        notes=tuple(notes(table, [host for host, answer in answers.items() if answer.networks is not None])),
         trees=trees,
         names=_hosts_by_address(answers),
     )
@@ -99,16 +90,11 @@ def _narrowed(
     )
 
 
-def _ids(presences: Iterable[Presence]) -> Iterator[str]:
-    yield from dict.fromkeys(presence.id for presence in presences)
-
-
 def _hosts_by_address(answers: dict[str, HostNetworks]) -> dict[str, str]:
     """Names of hosts by their addresses, to show where an overlay sends packets. Addresses that many hosts
     have, as that of docker0, are left out."""
-    hosts_by_address: dict[str, set[str]] = {}
-    for host, host_networks in answers.items():
-        for link in host_networks.own.links if host_networks.own else ():
-            for address in (*link.addresses, *link.addresses6):
-                hosts_by_address.setdefault(address.partition("/")[0], set()).add(host)
-    return {address: next(iter(hosts)) for address, hosts in hosts_by_address.items() if len(hosts) == 1}
+    links = ((host, link) for host, answer in answers.items() if answer.own for link in answer.own.links)
+    owners = grouped(
+        (a.partition("/")[0], host) for host, link in links for a in (*link.addresses, *link.addresses6)
+    )
+    return {address: hosts[0] for address, hosts in owners.items() if len(set(hosts)) == 1}

@@ -80,11 +80,7 @@ def records_of(host: HostNetworks) -> tuple[Record, ...]:
     for container in containers:
         for endpoint in container.endpoints:
             if endpoint.network_id and endpoint.network_id not in facts:
-                facts[endpoint.network_id] = (
-                    _unlisted(host, endpoint.network, endpoint.network_id),
-                    False,
-                    (),
-                )
+                facts[endpoint.network_id] = _unlisted(host, endpoint.network, endpoint.network_id), False, ()
     return tuple(_record(host, fact, plugs, listed=listed) for fact, listed, plugs in facts.values())
 
 
@@ -129,12 +125,7 @@ def _record(host: HostNetworks, fact: NetworkFact, plugs: tuple[Plug, ...], *, l
         fact=fact,
         listed=listed,
         space=namespaces.newest(host.namespaces, fact.id) if fact.driver == "overlay" else None,
-        attached=tuple(
-            sorted(
-                by_endpoint.values(),
-                key=lambda attached: (attached.holder, attached.plug.name, attached.plug.id),
-            )
-        ),
+        attached=tuple(sorted(by_endpoint.values(), key=lambda a: (a.holder, a.plug.name, a.plug.id))),
         foreign=tuple(foreign),
         without=tuple(sorted(without)),
         waiting=tuple(sorted(waiting)),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from overweave.remote.facts.networks import HostNetworks
+from overweave.remote.steps import some
 
 from .model import Presence, Row
 from .records import UNKNOWN, Record
@@ -78,16 +79,12 @@ def notes(rows: Sequence[Row], answered: Collection[str]) -> Iterator[str]:
         hidden = [host for host, presence in row.hosts.items() if not presence.listed and host in answered]
         if hidden:
             yield (
-                f"{row.name}: containers are on it, but the engine of {_few(hidden)} does not list it: "
+                f"{row.name}: containers are on it, but the engine of {some(hidden)} does not list it: "
                 "is its store away? `fab store-status` shows it"
             )
         if row.elsewhere:
             count = len(row.elsewhere)
             yield (
                 f"{row.name}: {count} endpoint{'s' * (count > 1)} on none of these hosts "
-                f"({_few(row.elsewhere)}): on others, or stale; `fab doctor` over all hosts knows"
+                f"({some(row.elsewhere)}): on others, or stale; `fab doctor` over all hosts knows"
             )
-
-
-def _few(names: Sequence[str]) -> str:
-    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")

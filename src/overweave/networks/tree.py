@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
+from overweave.core.declared_networks import ON_PARENT
+from overweave.core.grouping import grouped
 from overweave.core.printable import one_line
 from overweave.remote.facts.containers import SHARES, ContainerFact
 from overweave.remote.facts.namespaces import HOST, Link, Namespace
@@ -15,42 +17,29 @@ from .model import Device, Endpoint, HostTree, Member, NetworkTree, Sandbox, Vxl
 from .records import Attached, Record, describe_stale
 
 BRIDGE_NAME = "com.docker.network.bridge.name"
-ON_PARENT = ("macvlan", "ipvlan")
-"""Drivers, and kinds of devices, without a veth pair: the interface is on a device of the host."""
 WITHOUT_DEVICES = ("host", "null")
 """Drivers whose endpoints have no interface."""
 DEFAULT = "default"
 """Name of the host's own namespace in Docker's folder, once a container has used it."""
 
 
-def tree(host_networks: HostNetworks, records: Sequence[Record], *, whole: bool = True) -> HostTree:
-    """``host_networks`` must include devices. Unless ``whole``, only sandboxes on these networks are
-    shown."""
-    host = _Host(host_networks)
+def tree(host: HostNetworks, records: Sequence[Record], *, whole: bool = True) -> HostTree:
+    """``host`` must include devices. Unless ``whole``, only sandboxes on these networks are shown."""
     networks = tuple(_network_tree(host, record) for record in records)
     keys = {endpoint.sandbox for network in networks for endpoint in network.endpoints}
-    return HostTree(
-        host_networks.host, networks, tuple(s for s in _sandboxes(host) if whole or s.key in keys)
-    )
+    return HostTree(host.host, networks, tuple(s for s in _sandboxes(host) if whole or s.key in keys))
 
 
-@dataclass(frozen=True)
-class _Host:
-    answer: HostNetworks
+def _sandbox_key(host: HostNetworks, attached: Attached) -> str:
+    """The sandbox of an endpoint: its container's, else the one with its MAC."""
+    if attached.container is not None:
+        return attached.container.key
+    sandboxes = ((name, space) for name, space in host.namespaces.items() if is_sandbox(name))
+    return next((name for name, space in sandboxes if space.interface(attached.plug.mac, "")), "")
 
-    @property
-    def spaces(self) -> Mapping[str, Namespace]:
-        return self.answer.namespaces
 
-    def key(self, container: ContainerFact | None, mac: str) -> str:
-        """The sandbox of an endpoint: its container's, else the one with its MAC."""
-        if container is not None:
-            return container.key
-        of_engine = (n for n, s in self.spaces.items() if is_sandbox(n) and s.interface(mac, "") is not None)
-        return next(of_engine, "")
-
-    def space(self, key: str) -> Namespace | None:
-        return self.spaces.get(HOST if key == DEFAULT else key)
+def _namespace(host: HostNetworks, key: str) -> Namespace | None:
+    return host.namespaces.get(HOST if key == DEFAULT else key)
 
 
 def is_sandbox(name: str) -> bool:
@@ -58,11 +47,11 @@ def is_sandbox(name: str) -> bool:
     return name != HOST and "-" not in name
 
 
-def _network_tree(host: _Host, record: Record) -> NetworkTree:
+def _network_tree(host: HostNetworks, record: Record) -> NetworkTree:
     fact = record.fact
-    space = record.space if fact.driver == "overlay" else host.answer.own
+    space = record.space if fact.driver == "overlay" else host.own
     bridges = _bridges(record, space)
-    attached = [_endpoint_tree(host, record, seat, space, bridges) for seat in record.attached]
+    attached = [_endpoint_tree(host, record, one, space, bridges) for one in record.attached]
     wrong = [f"{name} runs and has no endpoint on {fact.name}" for name in record.without]
     if space is not None:
         wrong += _about_devices(record, bridges)
@@ -72,7 +61,7 @@ def _network_tree(host: _Host, record: Record) -> NetworkTree:
             for bridge in bridges
             for link in space.links
             if link.kind == "veth" and link.master == bridge.name and link.index not in used
-            if not _somewhere(host, link)
+            if not any(other.other_end(link) for other in host.namespaces.values())
         ]
     elif record.attached and fact.driver == "overlay":
         wrong.append(f"there is no network namespace of {fact.name} here")
@@ -125,15 +114,15 @@ def _about_devices(record: Record, bridges: Sequence[Link]) -> Iterator[str]:
 
 
 def _endpoint_tree(
-    host: _Host, record: Record, attached: Attached, space: Namespace | None, bridges: Sequence[Link]
+    host: HostNetworks, record: Record, attached: Attached, space: Namespace | None, bridges: Sequence[Link]
 ) -> Endpoint:
-    plug, key = attached.plug, host.key(attached.container, attached.plug.mac)
+    plug, key = attached.plug, _sandbox_key(host, attached)
     endpoint = Endpoint(plug.id, plug.name, attached.holder, plug.address, plug.mac, key)
     if not attached.holder:
         return replace(endpoint, wrong=(describe_stale(plug),))
     if record.fact.driver in WITHOUT_DEVICES:
         return endpoint
-    sandbox = host.space(key)
+    sandbox = _namespace(host, key)
     if sandbox is None:
         where = f"the sandbox of {attached.holder} is missing" if key else f"{attached.holder} has no sandbox"
         return replace(endpoint, wrong=(where,))
@@ -142,12 +131,11 @@ def _endpoint_tree(
         missing = f"no interface in the sandbox of {attached.holder} has {plug.address or plug.mac}"
         return replace(endpoint, wrong=(missing,))
     port = space.other_end(link) if space and link.kind == "veth" else None
-    parent = _parent(host, link)
     return replace(
         endpoint,
         interface=_device(link),
         port=_device(port) if port else None,
-        parent=parent,
+        parent=_parent(host, link),
         wrong=tuple(_about_pair(attached.holder, link, port, bridges)),
     )
 
@@ -168,46 +156,32 @@ def _about_pair(holder: str, link: Link, port: Link | None, bridges: Sequence[Li
         yield f"{port.name}, the other end of {link.name} of {holder}, {where}"
 
 
-def _parent(host: _Host, link: Link) -> str:
-    own = host.answer.own
-    if link.kind not in ON_PARENT or own is None:
-        return ""
-    return next((x.name for x in own.links if x.index == link.peer), "")
+def _parent(host: HostNetworks, link: Link) -> str:
+    links = host.own.links if host.own and link.kind in ON_PARENT else ()
+    return next((other.name for other in links if other.index == link.peer), "")
 
 
-def _somewhere(host: _Host, port: Link) -> bool:
-    """Whether the other end of a port is in any known namespace."""
-    return any(s.other_end(port) is not None for s in host.spaces.values())
-
-
-def _sandboxes(host: _Host) -> Iterator[Sandbox]:
+def _sandboxes(host: HostNetworks) -> Iterator[Sandbox]:
     """Sandboxes with running containers, then those without."""
-    containers = host.answer.containers or ()
-    by_key: dict[str, list[ContainerFact]] = {}
-    for container in containers:
-        if container.pid:
-            by_key.setdefault(container.key, []).append(container)
-    for key, container_facts in sorted(by_key.items()):
-        owners = [c for c in container_facts if not c.shares]
-        yield _sandbox(host, key, [*owners, *(c for c in container_facts if c.shares)], containers)
-    for key, space in sorted(host.spaces.items()):
+    by_key = grouped((container.key, container) for container in host.containers or () if container.pid)
+    for key, members in sorted(by_key.items()):
+        yield _sandbox(host, key, sorted(members, key=lambda container: bool(container.shares)))
+    for key, space in sorted(host.namespaces.items()):
         if is_sandbox(key) and key not in by_key:
             of_container = len(key) == 12 and "_" not in key
             wrong = (f"sandbox {key}: no container that runs has it",) if of_container else ()
             yield Sandbox(key, space.inode, False, (), (), _devices(space), wrong=wrong)
 
 
-def _sandbox(
-    host: _Host, key: str, members: Sequence[ContainerFact], containers: Sequence[ContainerFact]
-) -> Sandbox:
-    space, own = host.space(key), host.answer.own
+def _sandbox(host: HostNetworks, key: str, members: Sequence[ContainerFact]) -> Sandbox:
+    space, own = _namespace(host, key), host.own
     inode = space.inode if space else 0
     wrong = []
     for member in members:
-        actual = host.answer.inodes.get(member.pid, 0)
+        actual = host.inodes.get(member.pid, 0)
         if actual and inode and actual != inode:
             wrong.append(f"{member.name} (pid {member.pid}) is not in its sandbox {key}")
-    servers = dict.fromkeys(s for c in members for s in host.answer.name_servers.get(c.resolv, ()))
+    servers = dict.fromkeys(s for c in members for s in host.name_servers.get(c.resolv, ()))
     ids = {SHARES + member.id for member in members}
     return Sandbox(
         key=key,
@@ -217,7 +191,7 @@ def _sandbox(
         name_servers=tuple(servers),
         # The host has too many devices to show, and they belong to no container.
         devices=_devices(space) if space and key != DEFAULT else (),
-        waiting=tuple(sorted(c.name for c in containers if not c.running and c.mode in ids)),
+        waiting=tuple(sorted(c.name for c in host.containers or () if not c.running and c.mode in ids)),
         wrong=tuple(wrong),
     )
 
@@ -227,8 +201,8 @@ def _devices(space: Namespace) -> tuple[Device, ...]:
 
 
 def _vxlan(space: Namespace, link: Link) -> Vxlan:
-    rows = Counter(row.vtep for row in space.forwarding if row.vtep and row.device == link.name)
-    return Vxlan(_device(link), link.vni, link.port, dict(sorted(rows.items())))
+    peers = Counter(entry.vtep for entry in space.forwarding if entry.vtep and entry.device == link.name)
+    return Vxlan(_device(link), link.vni, link.port, dict(sorted(peers.items())))
 
 
 def _device(link: Link) -> Device:

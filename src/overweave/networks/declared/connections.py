@@ -21,16 +21,16 @@ Connection = tuple[str, str, str]
 """A host, a network and a container there, by name."""
 
 
-@dataclass(frozen=True)
+@dataclass
 class ConnectionChanges:
     """On one host. ``ours``: ids of the containers that are connected because an inventory lists them, by
     network and name. ``waiting`` are listed and don't exist yet."""
 
-    connect: tuple[ConnectContainer, ...] = ()
-    disconnect: tuple[LeaveNetwork, ...] = ()
-    ours: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    waiting: tuple[Joining, ...] = ()
-    refused: tuple[Refused, ...] = ()
+    connect: list[ConnectContainer] = field(default_factory=list)
+    disconnect: list[LeaveNetwork] = field(default_factory=list)
+    ours: dict[str, dict[str, str]] = field(default_factory=dict)
+    waiting: list[Joining] = field(default_factory=list)
+    refused: list[Refused] = field(default_factory=list)
 
 
 def change_connections(
@@ -50,31 +50,20 @@ def change_connections(
         for joining in network.containers
         if joining.host == host.name
     }
-    existing = {key: containers[key[1]] for key in listed if key[1] in containers}
-    able = {key: container for key, container in existing.items() if _can_join(container)}
-    steps = {
-        (network, name): tuple(_join(host, network, listed[network, name], container, leaving))
-        for (network, name), container in able.items()
-    }
-    ours: dict[str, dict[str, str]] = {}
-    for (network, name), container in able.items():
-        if steps[network, name] or _is_ours(host, network, container):
-            ours.setdefault(network, {})[name] = container.id
-    changes = [step for of_one in steps.values() for step in of_one]
-    return ConnectionChanges(
-        connect=tuple(step for step in changes if isinstance(step, ConnectContainer)),
-        disconnect=(
-            *(step for step in changes if isinstance(step, LeaveNetwork)),
-            *_disconnect_unlisted(host, containers, listed, leaving, why),
-        ),
-        ours=ours,
-        waiting=tuple(joining for key, joining in listed.items() if key not in existing),
-        refused=tuple(
-            _refuse_to_join(host.name, network, container)
-            for (network, name), container in existing.items()
-            if (network, name) not in able
-        ),
-    )
+    changes = ConnectionChanges()
+    for (network, name), joining in listed.items():
+        if (container := containers.get(name)) is None:
+            changes.waiting.append(joining)
+        elif container.mode in NEVER_JOIN or container.shares:
+            changes.refused.append(_refuse_to_join(host.name, network, container))
+        else:
+            steps = list(_join(host, network, joining, container, leaving))
+            changes.connect += (step for step in steps if isinstance(step, ConnectContainer))
+            changes.disconnect += (step for step in steps if isinstance(step, LeaveNetwork))
+            if steps or _is_ours(host, network, container):
+                changes.ours.setdefault(network, {})[name] = container.id
+    changes.disconnect += _disconnect_unlisted(host, containers, listed, leaving, why)
+    return changes
 
 
 def is_on(container: ContainerFact, endpoint: Endpoint) -> bool:
@@ -93,10 +82,6 @@ def _is_ours(host: HostFacts, network: str, container: ContainerFact) -> bool:
     return host.notes.connected.get(network, {}).get(container.name) == container.id
 
 
-def _can_join(container: ContainerFact) -> bool:
-    return container.mode not in NEVER_JOIN and not container.shares
-
-
 def _refuse_to_join(host: str, network: str, container: ContainerFact) -> Refused:
     return Refused(
         f"{container.name} can't join {network}: it was made with --network {container.mode}",
@@ -106,11 +91,7 @@ def _refuse_to_join(host: str, network: str, container: ContainerFact) -> Refuse
 
 
 def _join(
-    host: HostFacts,
-    network: str,
-    joining: Joining,
-    container: ContainerFact,
-    leaving: Collection[Connection],
+    host: HostFacts, network: str, joining: Joining, container: ContainerFact, leaving: Collection[Connection]
 ) -> Iterator[ConnectContainer | LeaveNetwork]:
     """Connect a container, or connect it anew where its aliases or address differ."""
     endpoint = _endpoint_on(container, network)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Address
 
@@ -29,9 +29,9 @@ class Target:
         return f"{self.host} itself ({self.address})" if self.shim else f"{self.host} ({self.address})"
 
 
-def targets(network: WantedNetwork, by_host: Mapping[str, Mapping[str, str]]) -> list[Target]:
+def targets(network: WantedNetwork, by_host: Mapping[str, Sequence[str]]) -> list[Target]:
     """An address of each host, if possible in the network's subnet, and the shims. ``by_host``
-    has the addresses of each host with their interfaces; the advertised one comes first."""
+    has the addresses of each host; the advertised one comes first."""
     chosen = []
     for host, addresses in by_host.items():
         inside = [a for a in addresses if _on_link(network, a)]

@@ -30,15 +30,13 @@ QUERIES = (
 
 @dataclass(frozen=True)
 class Parent:
-    """``bridge``: the interface is a port of this bridge, "" for none. ``vlan``: it is a VLAN's
-    sub-interface."""
+    """``bridge``: the interface is a port of this bridge, "" for none."""
 
     name: str
     up: bool
     mtu: int
     bridge: str = ""
     wireless: bool = False
-    vlan: bool = False
 
 
 @dataclass(frozen=True)
@@ -50,17 +48,17 @@ class Parents:
     lacks: Mapping[str, str] = field(default_factory=dict)
     machine: str = ""
 
+    def under(self, name: str) -> Parent | None:
+        """An interface; for a VLAN's that does not exist yet, the one that it would be on."""
+        return self.interfaces.get(name) or self.interfaces.get(name.partition(".")[0])
+
 
 def gather_parents(reader: Reader) -> Parents:
     """One round trip. Raises `ValueError` and the like if the answer makes no sense."""
     links, kinds, wireless, virt = reader.ask(*QUERIES)
-    air = {line.split("/")[4] for line in wireless.stdout.splitlines() if line.count("/") >= 4}
+    wireless_names = {line.split("/")[4] for line in wireless.stdout.splitlines() if line.count("/") >= 4}
     raws = list(objects(json.loads(links.stdout or "[]")))
-    bridges = {
-        text(raw.get("ifname"))
-        for raw in raws
-        if (raw.get("linkinfo") or {}).get("info_kind") in ("bridge", "openvswitch")
-    }
+    kind_of = {text(raw.get("ifname")): (raw.get("linkinfo") or {}).get("info_kind") for raw in raws}
     interfaces = {}
     for raw in raws:
         name = text(raw.get("ifname"))
@@ -69,9 +67,8 @@ def gather_parents(reader: Reader) -> Parents:
             name=name,
             up="UP" in objects(raw.get("flags")),
             mtu=whole(raw.get("mtu")),
-            bridge=master if master in bridges else "",
-            wireless=name in air,
-            vlan=(raw.get("linkinfo") or {}).get("info_kind") == "vlan",
+            bridge=master if kind_of.get(master) in ("bridge", "openvswitch") else "",
+            wireless=name in wireless_names,
         )
     machine = virt.stdout.strip()
     return Parents(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from overweave.core.declared_networks import Joining, WantedNetwork
@@ -14,20 +14,11 @@ from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.networks import HostNetworks
-from overweave.remote.steps import (
-    InstallUnit,
-    Plan,
-    RemoveFile,
-    RemoveUnit,
-    Stage,
-    Step,
-    WriteFile,
-    make_plan,
-)
+from overweave.remote.steps import Plan, RemoveFile, Stage, Step, WriteFile, make_plan
 
 from . import shim
 from .connections import UNLISTED, ConnectionChanges, change_connections
-from .network_changes import Drift, NetworkChanges, change_listed, join_changes, remove_unlisted
+from .network_changes import Drift, NetworkChanges
 from .subnets import placed
 
 
@@ -45,57 +36,43 @@ def reconcile(
     facts: FleetFacts, on_hosts: Mapping[str, HostNetworks], *, replace_networks: bool = False
 ) -> Reconciliation:
     """The steps that give hosts the networks of an inventory. What is already right stays."""
-    if silent := refuse_silent_engines(facts, on_hosts):
-        return Reconciliation(Plan(), refused=silent)
     wanted = {network.name: network for network in facts.fleet.networks or ()}
-    listed = join_changes(
-        change_listed(network, facts, on_hosts, replace=replace_networks) for network in wanted.values()
-    )
-    unlisted = remove_unlisted(wanted, facts, on_hosts, why=UNLISTED, decided=listed.remove)
-    decided = complete(wanted, join_changes([listed, unlisted]), facts, on_hosts, why=UNLISTED)
+    decided = plan_for(wanted, facts, on_hosts, why=UNLISTED, replace_networks=replace_networks)
     return replace(decided, plan=placed(decided.plan, facts))
 
 
-def complete(
+def plan_for(
     wanted: Mapping[str, WantedNetwork],
-    networks: NetworkChanges,
     facts: FleetFacts,
     on_hosts: Mapping[str, HostNetworks],
     *,
     why: str,
+    replace_networks: bool = False,
 ) -> Reconciliation:
-    """Add the changes of containers, shims and notes to those of networks. ``why`` is the reason for removing
-    what is not ``wanted``."""
-    connections = {
-        name: change_connections(
-            facts.hosts[name], on_hosts[name], wanted.values(), leaving=networks.disconnect, why=why
-        )
-        for name in facts.fleet.names
-    }
-    return Reconciliation(
-        _plan(wanted, networks, connections, facts, why),
-        networks.drift,
-        (
-            *networks.refused,
-            *(refusal for changes in connections.values() for refusal in changes.refused),
-            # A swarm keeps a network for its services, and for hosts that are off.
-            *(
-                refusal
-                for step in networks.remove.values()
-                for refusal in backend_of(facts.fleet).network_users(facts, step.name)
-            ),
-        ),
-        tuple(joining for changes in connections.values() for joining in changes.waiting),
-    )
-
-
-def refuse_silent_engines(facts: FleetFacts, on_hosts: Mapping[str, HostNetworks]) -> tuple[Refused, ...]:
-    """A refusal for each host whose networks and containers are not known."""
-    refusals = (_refuse_silent(facts.hosts[name], on_hosts[name]) for name in facts.fleet.names)
-    return tuple(refusal for refusal in refusals if refusal)
+    """The changes of networks, containers, shims and records. ``why`` is the reason for removing what is not
+    ``wanted``."""
+    hosts = [facts.hosts[name] for name in facts.fleet.names]
+    if silent := tuple(filter(None, (_refuse_silent(host, on_hosts[host.name]) for host in hosts))):
+        return Reconciliation(Plan(), refused=silent)
+    networks = NetworkChanges(facts, on_hosts)
+    for network in wanted.values():
+        networks.add_listed(network, replace=replace_networks)
+    networks.remove_unlisted(wanted, why)
+    connections = [
+        change_connections(host, on_hosts[host.name], wanted.values(), leaving=networks.disconnect, why=why)
+        for host in hosts
+    ]
+    refused = [*networks.refused, *(refusal for changes in connections for refusal in changes.refused)]
+    # A swarm keeps a network for its services, and for hosts that are off.
+    for step in networks.remove.values():
+        refused += backend_of(facts.fleet).network_users(facts, step.name)
+    waiting = tuple(joining for changes in connections for joining in changes.waiting)
+    plan = _plan(wanted, networks, connections, why)
+    return Reconciliation(plan, tuple(networks.drift), tuple(refused), waiting)
 
 
 def _refuse_silent(host: HostFacts, host_networks: HostNetworks) -> Refused | None:
+    """Refuse a host whose networks and containers are not known."""
     engine = host.engine
     if not isinstance(engine, Engine):
         return Refused(engine.why, host=host.name, hint="install Docker there")
@@ -113,30 +90,27 @@ def _refuse_silent(host: HostFacts, host_networks: HostNetworks) -> Refused | No
 def _plan(
     wanted: Mapping[str, WantedNetwork],
     networks: NetworkChanges,
-    connections: Mapping[str, ConnectionChanges],
-    facts: FleetFacts,
+    connections: list[ConnectionChanges],
     why: str,
 ) -> Plan:
     """First the removals, then the additions. If an addition fails, all of them are undone."""
+    facts = networks.facts
     hosts = [facts.hosts[name] for name in facts.fleet.names]
-    disconnect = (
-        *networks.disconnect.values(),
-        *(step for changes in connections.values() for step in changes.disconnect),
-    )
-    connect = tuple(step for changes in connections.values() for step in changes.connect)
+    disconnect = (*networks.disconnect.values(), *(s for changes in connections for s in changes.disconnect))
+    connect = tuple(step for changes in connections for step in changes.connect)
     changes_networks = networks.remove or networks.create or disconnect or connect
     probes = [step for host in facts.hosts.values() for step in remove_left_over_probes(host)]
-    notes = [_note_connections(host, connections[host.name]) for host in hosts]
+    records = [_record(host, changes) for host, changes in zip(hosts, connections, strict=True)]
     return make_plan(
         Stage("left over", tuple(probes) if changes_networks else ()),
-        Stage("note", tuple(step for before, _ in notes for step in before), guarded=True),
+        Stage("note", tuple(step for before, _ in records for step in before), guarded=True),
         Stage("containers off networks", disconnect),
         Stage("old shims", tuple(s for h in hosts for s in _remove_shims(h, wanted, networks, why))),
         Stage("old networks", tuple(networks.remove.values())),
-        Stage("networks", networks.create, guarded=True),
+        Stage("networks", tuple(networks.create), guarded=True),
         Stage("shims", tuple(s for h in hosts for s in _install_shims(h, wanted, networks)), guarded=True),
         Stage("containers on networks", connect, guarded=True),
-        Stage("note of it", tuple(step for _, after in notes for step in after)),
+        Stage("note of it", tuple(step for _, after in records for step in after)),
     )
 
 
@@ -146,19 +120,16 @@ def _has_shim(host: HostFacts, network: WantedNetwork | None) -> bool:
 
 def _install_shims(
     host: HostFacts, wanted: Mapping[str, WantedNetwork], networks: NetworkChanges
-) -> list[InstallUnit]:
+) -> Iterator[Step]:
     created = {step.name for step in networks.create if step.host == host.name}
-    return [
-        step
-        for network in wanted.values()
-        if _has_shim(host, network)
-        for step in shim.install(network, host, anew=network.name in created)
-    ]
+    for network in wanted.values():
+        if _has_shim(host, network):
+            yield from shim.install(network, host, anew=network.name in created)
 
 
 def _remove_shims(
     host: HostFacts, wanted: Mapping[str, WantedNetwork], networks: NetworkChanges, why: str
-) -> list[RemoveUnit]:
+) -> list[Step]:
     """A shim is removed with its network, even if both are created again."""
     removed = {step.name for step in networks.remove.values() if step.host == host.name}
     return [
@@ -168,15 +139,15 @@ def _remove_shims(
     ]
 
 
-def _note_connections(host: HostFacts, connections: ConnectionChanges) -> tuple[list[Step], list[Step]]:
-    """What is noted before the changes and after them. In between, the note has the old and the new
-    connections, so that a run that is broken off forgets none."""
+def _record(host: HostFacts, connections: ConnectionChanges) -> tuple[list[Step], list[Step]]:
+    """What is recorded before the changes and after them. In between, the file has the old and the new
+    connections, so that a run that is interrupted forgets none."""
     old, new = host.notes.connected, connections.ours
     both = {network: {**old.get(network, {}), **new.get(network, {})} for network in {*old, *new}}
-    return _write_note(host.name, host.notes.text, note(both)), _write_note(host.name, note(both), note(new))
+    return _write(host.name, host.notes.text, note(both)), _write(host.name, note(both), note(new))
 
 
-def _write_note(host: str, previous: str, content: str) -> list[Step]:
+def _write(host: str, previous: str, content: str) -> list[Step]:
     if content == previous:
         return []
     if not content:

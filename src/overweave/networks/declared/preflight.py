@@ -7,18 +7,18 @@ the change measures it.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from ipaddress import IPv4Network
 
 from overweave.core.declared_networks import BRIDGE, MACVLAN, ON_PARENT, WantedNetwork
 from overweave.core.findings import Finding, error, warning
+from overweave.core.ip import ipv4_networks
+from overweave.core.model import ENCRYPTED
 from overweave.overlay.backend import backend_of
 from overweave.overlay.free_subnets import common, free_bridge_subnet
 from overweave.overlay.preflight import advisories
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.known import Known
 
-from .parents import Parent, Parents
+from .parents import Parents
 
 DROPS = {
     "vmware": "its port group needs promiscuous mode, MAC address changes and forged transmits",
@@ -28,37 +28,34 @@ DROPS = {
     "oracle": "its adapter needs promiscuous mode 'Allow All'",
 }
 """Virtual machines, as systemd-detect-virt names them, that drop frames with other MACs by default."""
+NO_PARENTS = ("veth", "docker", "br-", "ow-")
 
 
-def findings(facts: FleetFacts, parents: Mapping[str, Parents]) -> list[Finding]:
+def findings(facts: FleetFacts, parents: Mapping[str, Parents]) -> Iterator[Finding]:
     """Findings about all networks of the inventory. ``parents`` are those of the hosts that have macvlan or
     ipvlan networks."""
-    all_findings: list[Finding] = []
     of_all = common(facts)
     if any(network.encrypted for network in facts.fleet.networks or ()):
-        all_findings += advisories.of_encrypted(facts)
+        yield from advisories.engines(facts, ENCRYPTED)
     for network in facts.fleet.networks or ():
         hosts = [name for name in network.hosts if name in facts.fleet.names]
         if network.driver in ON_PARENT:
             for host in hosts:
-                all_findings += _parent_findings(network, host, parents[host])
-                all_findings += _in_use(network, host, facts)
-            all_findings += _sizes(network, {h: parents[h] for h in hosts})
-            all_findings += _addresses_taken(network, facts)
+                yield from _parent_findings(network, host, parents[host])
+                yield from _in_use(network, host, facts)
+            yield from _sizes(network, {h: parents[h] for h in hosts})
+            yield from _addresses_taken(network, facts)
         elif network.driver == BRIDGE:
             for host in hosts:
-                all_findings += _routes(network, host, facts)
-                all_findings += _hidden_peers(network, host, of_all, facts)
+                yield from _routes(network, host, facts)
+                yield from _hidden_peers(network, host, of_all, facts)
         elif rule := backend_of(facts.fleet).name_rule(network.name):
-            all_findings.append(
-                error(
-                    "networks.name",
-                    f"a {backend_of(facts.fleet).noun} can't have a network called {network.name}",
-                    matters=rule,
-                    fix="give it another name in the inventory",
-                )
+            yield error(
+                "networks.name",
+                f"a {backend_of(facts.fleet).noun} can't have a network called {network.name}",
+                matters=rule,
+                fix="give it another name in the inventory",
             )
-    return all_findings
 
 
 def _parent_findings(network: WantedNetwork, host: str, parents: Parents) -> Iterator[Finding]:
@@ -73,35 +70,27 @@ def _parent_findings(network: WantedNetwork, host: str, parents: Parents) -> Ite
                 fix=f"`modprobe {'8021q' if kind == 'vlan' else kind}` there, or a kernel that has it",
                 host=host,
             )
-    parent = parents.interfaces.get(name) or parents.interfaces.get(base)
-    if parent is None:
-        yield error(
-            "networks.parent",
-            f"{at}: there is no interface {base}",
-            fix=f"name one of {', '.join(_candidates(parents)) or 'its own'} by `parent` or `parents`",
-            host=host,
+
+    def unfit(seen: str, fix: str) -> Finding:
+        return error("networks.parent", f"{at}: {seen}", fix=fix, host=host)
+
+    if (parent := parents.under(name)) is None:
+        others = ", ".join(n for n in parents.interfaces if n != "lo" and not n.startswith(NO_PARENTS))
+        yield unfit(
+            f"there is no interface {base}", f"name one of {others or 'its own'} by `parent` or `parents`"
         )
         return
     if not parent.up:
-        yield error(
-            "networks.parent",
-            f"{at}: {parent.name} is down",
-            fix=f"`ip link set {parent.name} up` there",
-            host=host,
-        )
+        yield unfit(f"{parent.name} is down", f"`ip link set {parent.name} up` there")
     if parent.bridge:
-        yield error(
-            "networks.parent",
-            f"{at}: {parent.name} is a port of the bridge {parent.bridge}, which takes all its frames",
-            fix=f"name {parent.bridge} as the parent",
-            host=host,
+        yield unfit(
+            f"{parent.name} is a port of the bridge {parent.bridge}, which takes all its frames",
+            f"name {parent.bridge} as the parent",
         )
     if parent.wireless and driver == MACVLAN:
-        yield error(
-            "networks.parent",
-            f"{at}: {parent.name} is wireless, and access points take only frames with its own MAC",
-            fix="use `driver: ipvlan`: its containers share the MAC of the parent",
-            host=host,
+        yield unfit(
+            f"{parent.name} is wireless, and access points take only frames with its own MAC",
+            "use `driver: ipvlan`: its containers share the MAC of the parent",
         )
     if driver == MACVLAN and parents.machine in DROPS:
         yield warning(
@@ -113,16 +102,8 @@ def _parent_findings(network: WantedNetwork, host: str, parents: Parents) -> Ite
         )
 
 
-def _candidates(parents: Parents) -> list[str]:
-    def fits(parent: Parent) -> bool:
-        return parent.name != "lo" and not parent.name.startswith(("veth", "docker", "br-", "ow-"))
-
-    return [name for name, parent in parents.interfaces.items() if fits(parent)]
-
-
 def _in_use(network: WantedNetwork, host: str, facts: FleetFacts) -> Iterator[Finding]:
-    engine = facts.hosts[host].engine
-    for other in engine.networks if isinstance(engine, Engine) else ():
+    for other in facts.hosts[host].networks:
         on_parent = other.driver in ON_PARENT and other.options.get("parent") == network.parents[host]
         if other.name != network.name and on_parent:
             yield error(
@@ -135,12 +116,7 @@ def _in_use(network: WantedNetwork, host: str, facts: FleetFacts) -> Iterator[Fi
 
 
 def _sizes(network: WantedNetwork, parents: Mapping[str, Parents]) -> Iterator[Finding]:
-    sizes = {}
-    for host, of_host in parents.items():
-        name = network.parents[host]
-        parent = of_host.interfaces.get(name) or of_host.interfaces.get(name.partition(".")[0])
-        if parent:
-            sizes[host] = parent.mtu
+    sizes = {host: p.mtu for host, own in parents.items() if (p := own.under(network.parents[host]))}
     if len(set(sizes.values())) > 1:
         shown = ", ".join(f"{network.parents[host]} of {host} has {size}" for host, size in sizes.items())
         yield error(
@@ -172,9 +148,9 @@ def _addresses_taken(network: WantedNetwork, facts: FleetFacts) -> Iterator[Find
 def _hidden_peers(
     network: WantedNetwork, host: str, of_all: Sequence[Known], facts: FleetFacts
 ) -> Iterator[Finding]:
-    """A new bridge takes the way to everyone whom the host reaches by a router, such as the administrator."""
+    """A new bridge would take the packets for routed peers of the host, such as the administrator."""
     host_facts = facts.hosts[host]
-    if isinstance(host_facts.engine, Engine) and host_facts.engine.network(network.name):
+    if host_facts.network(network.name):
         return
     links = {route.destination for route in host_facts.interfaces.routes}
     known = [*of_all, *(peer for peer in host_facts.known if peer.subnet.prefixlen == 32)]
@@ -192,18 +168,12 @@ def _hidden_peers(
 
 
 def _routes(network: WantedNetwork, host: str, facts: FleetFacts) -> Iterator[Finding]:
-    engine = facts.hosts[host].engine
-    own_subnets: set[IPv4Network] = set()
-    if isinstance(engine, Engine) and (network_fact := engine.network(network.name)):
-        own_subnets = {IPv4Network(text, strict=False) for text in network_fact.subnets if ":" not in text}
+    existing = facts.hosts[host].network(network.name)
+    own = ipv4_networks(existing.subnets if existing else ())
     for subnet in network.subnets:
         for route in facts.hosts[host].interfaces.routes:
             beyond = route.gateway and route.destination.prefixlen < subnet.subnet.prefixlen
-            if (
-                route.destination.overlaps(subnet.subnet)
-                and route.destination not in own_subnets
-                and not beyond
-            ):
+            if route.destination.overlaps(subnet.subnet) and route.destination not in own and not beyond:
                 yield error(
                     "networks.routes",
                     f"network {network.name}: its subnet {subnet.subnet} overlaps the route to "

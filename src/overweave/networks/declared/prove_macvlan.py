@@ -13,7 +13,6 @@ from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.place import Place, refuse_one
 from overweave.overlay.proof.repeated import merged
 from overweave.overlay.session import Session
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 
 from . import macvlan_checks
@@ -27,22 +26,17 @@ def prove_wire(
     fleet = session.fleet
     names = [name for name in network.hosts if name in fleet.names]
     refuse_one(session, names, f"of network {network.name} ")
-    ids = {name: _network_id(facts, name, network.name) for name in names}
-    if missing := [name for name, id_ in ids.items() if not id_]:
+    existing = {name: facts.hosts[name].network(network.name) for name in names}
+    ids = {name: fact.id for name, fact in existing.items() if fact and fact.driver in ON_PARENT}
+    if missing := [name for name in names if name not in ids]:
         raise Refused(
             f"there is no network {network.name} on {', '.join(missing)}",
             hint="`fab apply-networks` makes it",
         )
     advertise, refused = addresses(facts)
     refuse(refused)
-    addresses_by_host = {
-        name: {
-            advertise[name].address: "",
-            **{str(a.ip): i.name for i in facts.hosts[name].interfaces.all for a in i.addresses},
-        }
-        for name in names
-    }
-    outside = macvlan_checks.targets(network, addresses_by_host)
+    own = {n: [str(a.ip) for i in facts.hosts[n].interfaces.all for a in i.addresses] for n in names}
+    outside = macvlan_checks.targets(network, {name: [advertise[name].address, *own[name]] for name in names})
     checks = tuple(c for c in choice.names if c in macvlan_checks.CHECKS)
     if not checks:
         raise Refused(
@@ -58,26 +52,14 @@ def prove_wire(
         avoid={target.label: target.address for target in outside},
     )
     chosen = replace(choice, names=(*checks, ISOLATION), fresh=True)
-    runs = [
-        macvlan_checks.judged(
-            pairs.prove(
-                {name: session.hosts[name] for name in names},
-                place,
-                chosen,
-                clock=session.clock,
-                cancel=session.cancel,
-                progress=session.progress,
-            ).matrix,
-            network,
-            outside,
+    hosts = {name: session.hosts[name] for name in names}
+
+    def prove() -> Matrix:
+        proof = pairs.prove(
+            hosts, place, chosen, clock=session.clock, cancel=session.cancel, progress=session.progress
         )
-        for _ in range(choice.repeat)
-    ]
-    telling = next((run for run in runs if run.failed), runs[-1])
-    return replace(merged(runs), causes=telling.causes)
+        return macvlan_checks.judged(proof.matrix, network, outside)
 
-
-def _network_id(facts: FleetFacts, host: str, name: str) -> str:
-    engine = facts.hosts[host].engine
-    network = engine.network(name) if isinstance(engine, Engine) else None
-    return network.id if network is not None and network.driver in ON_PARENT else ""
+    runs = [prove() for _ in range(choice.repeat)]
+    first_failed = next((run for run in runs if run.failed), runs[-1])
+    return replace(merged(runs), causes=first_failed.causes)

@@ -3,53 +3,47 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace as replace_
+from dataclasses import replace
 
 from overweave.core.declared_networks import LABEL
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.networks import HostNetworks
-from overweave.remote.steps import Plan
 
 from .connections import UNLISTED
-from .network_changes import remove_unlisted
-from .plan import Reconciliation, complete, refuse_silent_engines
+from .plan import Reconciliation, plan_for
 
 
 def removal(
     facts: FleetFacts, on_hosts: Mapping[str, HostNetworks], *, why: str = UNLISTED
 ) -> Reconciliation:
     """Remove everything that was ever made for an inventory's networks, whatever it lists now."""
-    if silent := refuse_silent_engines(facts, on_hosts):
-        return Reconciliation(Plan(), refused=silent)
-    return complete({}, remove_unlisted({}, facts, on_hosts, why=why), facts, on_hosts, why=why)
+    return plan_for({}, facts, on_hosts, why=why)
 
 
 def departing(facts: FleetFacts, host_networks: HostNetworks, why: str) -> Reconciliation:
     """The same on one host that leaves the fleet. Overlays stay, with their containers on that host."""
     name = host_networks.host
-    alone = replace_(facts.fleet, hosts=(facts.fleet.host(name),))
+    alone = replace(facts.fleet, hosts=(facts.fleet.host(name),))
     local = tuple(network for network in host_networks.networks or () if network.fact.scope == "local")
     own = {key for network in local for key in (network.fact.id, network.fact.name)}
     containers = tuple(
-        replace_(
+        replace(
             container, endpoints=tuple(e for e in container.endpoints if (e.network_id or e.network) in own)
         )
         for container in host_networks.containers or ()
     )
     if host_networks.networks is not None and host_networks.containers is not None:
-        host_networks = replace_(host_networks, networks=local, containers=containers)
+        host_networks = replace(host_networks, networks=local, containers=containers)
     return removal(
-        replace_(facts, hosts={name: facts.hosts[name]}).with_fleet(alone), {name: host_networks}, why=why
+        replace(facts, hosts={name: facts.hosts[name]}, fleet=alone), {name: host_networks}, why=why
     )
 
 
 def carries_listed(host: HostFacts) -> bool:
     """Whether anything on a host was made because an inventory lists a network."""
-    engine = host.engine if isinstance(host.engine, Engine) else None
-    networks = engine.networks if engine else ()
-    return bool(host.notes.text or host.notes.shims) or any(LABEL in n.labels for n in networks)
+    return bool(host.notes.text or host.notes.shims) or any(LABEL in n.labels for n in host.networks)
 
 
 def without_listed(facts: FleetFacts) -> FleetFacts:
@@ -59,6 +53,6 @@ def without_listed(facts: FleetFacts) -> FleetFacts:
         if not isinstance(host.engine, Engine):
             return host
         others = tuple(n for n in host.engine.networks if LABEL not in n.labels)
-        return replace_(host, engine=replace_(host.engine, networks=others))
+        return replace(host, engine=replace(host.engine, networks=others))
 
-    return replace_(facts, hosts={name: bare(host) for name, host in facts.hosts.items()})
+    return replace(facts, hosts={name: bare(host) for name, host in facts.hosts.items()})

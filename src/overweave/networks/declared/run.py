@@ -1,4 +1,4 @@
-"""`fab apply-networks`: look, decide, change, look again, and prove networks that span hosts."""
+"""`fab apply-networks`: gather facts, plan, apply, gather again, and prove networks that span hosts."""
 
 from __future__ import annotations
 
@@ -21,14 +21,12 @@ from overweave.overlay.proof.run import prove
 from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
 from overweave.remote.apply.world import Done
-from overweave.remote.facts import networks as network_facts
 from overweave.remote.facts.declared_networks import network_of
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.networks import HostNetworks
+from overweave.remote.facts.networks import HostNetworks, gather_networks
 from overweave.remote.steps import CreateNetwork, InstallUnit, Plan
 
-from . import parents as parent_facts
-from .parents import Parents
+from .parents import Parents, gather_parents
 from .plan import Reconciliation, reconcile
 from .preflight import findings
 from .prove_macvlan import prove_wire
@@ -57,34 +55,33 @@ class Outcome:
 
 
 def gather(session: Session) -> Observed:
-    """Look at the hosts, their networks and containers, and the interfaces under macvlan and ipvlan networks.
+    """The hosts, their networks and containers, and the interfaces under macvlan and ipvlan networks.
 
     Raises `UsageError` if the inventory has no ``networks:``.
     """
-    _refuse_without_networks(session.fleet)
+    if session.fleet.networks is None:
+        raise UsageError(
+            "the inventory lists no networks",
+            hint="see inventory/example.yml; `networks: {}` removes those that were made",
+        )
     facts = gather_facts(session)
     fleet = session.fleet
-    on_parent = {
-        host for network in fleet.networks or () if network.driver in ON_PARENT for host in network.hosts
-    }
+    on_parent = {host for n in fleet.networks or () if n.driver in ON_PARENT for host in n.hosts}
 
     def of_host(name: str) -> tuple[HostNetworks, Parents]:
         host = session.hosts[name]
-        parents = parent_facts.gather_parents(host) if name in on_parent else Parents()
-        return network_facts.gather_networks(host, devices=False), parents
+        parents = gather_parents(host) if name in on_parent else Parents()
+        return gather_networks(host, devices=False), parents
 
     answers = each(fleet.names, of_host, cancel=session.cancel).all()
-    return Observed(
-        facts,
-        {n: host_networks for n, (host_networks, _) in answers.items()},
-        {n: parents for n, (_, parents) in answers.items()},
-    )
+    networks = {name: answer[0] for name, answer in answers.items()}
+    return Observed(facts, networks, {name: answer[1] for name, answer in answers.items()})
 
 
 def decide(session: Session, observed: Observed, *, replaces: bool) -> tuple[Reconciliation, list[Finding]]:
     """The plan with everything that prevents it, and the findings about the hosts."""
     reconciliation = reconcile(observed.facts, observed.hosts, replace_networks=replaces)
-    about_hosts = findings(observed.facts, observed.parents)
+    about_hosts = list(findings(observed.facts, observed.parents))
     closed = _refuse_closed_nodes(observed.facts, reconciliation.plan)
     refused = (*reconciliation.refused, *refusals(about_hosts), *closed)
     return replace(reconciliation, refused=refused), about_hosts
@@ -134,11 +131,11 @@ def validate(session: Session, network: WantedNetwork, choice: Choice) -> Matrix
         )
     facts = gather_facts(session)
     names = [name for name in network.hosts if name in session.fleet.names]
-    sizes = each(
-        names, lambda name: parent_facts.gather_parents(session.hosts[name]), cancel=session.cancel
-    ).all()
+    parents = each(names, lambda name: gather_parents(session.hosts[name]), cancel=session.cancel).all()
+    used = (own.interfaces.get(network.parents[host]) for host, own in parents.items())
+    mtu = min((parent.mtu for parent in used if parent), default=1500)
     with overlay_validate.probing(session, facts, new=True):
-        return prove_wire(session, facts, network, choice, mtu=_mtu(network, sizes))
+        return prove_wire(session, facts, network, choice, mtu=mtu)
 
 
 def of_wire(fleet: Fleet) -> WantedNetwork | None:
@@ -157,10 +154,8 @@ def _proofs(session: Session, plan: Plan) -> dict[str, Matrix]:
         if network.name not in changed or not network.across:
             continue
         if len(hosts) < 2:
-            session.progress(
-                "",
-                f"network {network.name} is only on one host here: there is nothing to prove between hosts",
-            )
+            alone = f"network {network.name} is only on one host here"
+            session.progress("", f"{alone}: there is nothing to prove between hosts")
             continue
         session.progress("", f"proof of network {network.name}")
         if network.everywhere:
@@ -172,20 +167,3 @@ def _proofs(session: Session, plan: Plan) -> dict[str, Matrix]:
         else:
             proofs[network.name] = validate(session, network, OVERLAY_ONLY)
     return proofs
-
-
-def _mtu(network: WantedNetwork, parents: Mapping[str, Parents]) -> int:
-    sizes = [
-        parent.mtu
-        for host, of_host in parents.items()
-        if (parent := of_host.interfaces.get(network.parents[host]))
-    ]
-    return min(sizes, default=1500)
-
-
-def _refuse_without_networks(fleet: Fleet) -> None:
-    if fleet.networks is None:
-        raise UsageError(
-            "the inventory lists no networks",
-            hint="see inventory/example.yml; `networks: {}` removes those that were made",
-        )

@@ -15,13 +15,7 @@ from overweave.overlay.network import overlay_options
 from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 
-ENGINES_OWN = frozenset(
-    {
-        VNIS_OPTION,
-        "com.docker.network.enable_ipv4",
-        "com.docker.network.enable_ipv6",
-    }
-)
+ENGINES_OWN = frozenset({VNIS_OPTION, "com.docker.network.enable_ipv4", "com.docker.network.enable_ipv6"})
 """Options that engines add themselves."""
 DEFAULTS = {MTU_OPTION: "1500"} | {f"{driver}_mode": mode for driver, mode in DEFAULT_MODES.items()}
 """Values of options that are not set."""
@@ -45,9 +39,7 @@ class Difference:
 
 
 def scope_of(network: WantedNetwork, fleet: Fleet) -> str:
-    if not network.everywhere:
-        return "local"
-    return backend_of(fleet).scope
+    return backend_of(fleet).scope if network.everywhere else "local"
 
 
 def body(network: WantedNetwork, host: str, facts: FleetFacts) -> dict[str, Any]:
@@ -133,11 +125,7 @@ def _attributes(
         yield f"gateway of {subnet}", pool.gateway or "none", config["Gateway"]
         kept = config.get("AuxiliaryAddresses", {})
         ignored = () if shim else (OWN_NAME,)
-        yield (
-            f"reserved of {subnet}",
-            _joined_addresses(pool.reserved, ignored),
-            _joined_addresses(kept, ignored),
-        )
+        yield f"reserved of {subnet}", _addresses(pool.reserved, ignored), _addresses(kept, ignored)
     yield "internal", _yes_or_no(network.internal), _yes_or_no(wanted["Internal"])
     if "Attachable" in wanted:
         yield "attachable", _yes_or_no(network.attachable), _yes_or_no(wanted["Attachable"])
@@ -164,5 +152,5 @@ def _joined(names: Iterable[str]) -> str:
     return ", ".join(names) or "none"
 
 
-def _joined_addresses(addresses: Mapping[str, str], without: Collection[str]) -> str:
+def _addresses(addresses: Mapping[str, str], without: Collection[str]) -> str:
     return _joined(f"{name} {at}" for name, at in sorted(addresses.items()) if name not in without)

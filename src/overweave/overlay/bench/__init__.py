@@ -1,1 +1,1 @@
-"""What the overlay carries, and how fast, next to the underlay: `fab bench-overlay`."""
+"""Throughput and latency of the overlay, compared with the underlay: `fab bench-overlay`."""

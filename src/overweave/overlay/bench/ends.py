@@ -65,10 +65,7 @@ def find_ends(reader: Reader, fleet: Fleet, facts: HostFacts, advertise: Adverti
     question = namespaces.ask(place)
     links, offloads = reader.ask(question.query, query_script(FEATURES, advertise.interface))
     space = namespaces.parse_namespaces(links, question.mark).get(place)
-    link = next(
-        (link for link in (space.links if space else ()) for a in link.addresses if a.split("/")[0] == inner),
-        None,
-    )
+    link = space.interface("", inner) if space else None
     if link is None:
         raise no_anchor(fleet, name)
     enabled = features(offloads.stdout) if offloads.ok else None

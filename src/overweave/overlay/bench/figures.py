@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from itertools import accumulate
+from statistics import median_low
 
 from overweave.core.model import VXLAN_OVERHEAD
 
@@ -131,7 +134,7 @@ class Benchmark:
 
     @property
     def failed(self) -> tuple[Measured, ...]:
-        """Pairs between which the overlay did not carry everything."""
+        """Pairs between which a measurement of the overlay failed."""
         return tuple(pair for pair in self.pairs if pair.planes[OVERLAY].missing)
 
     def median(self, plane: str, name: str) -> float | None:
@@ -144,8 +147,8 @@ class Benchmark:
 
 def middle(values: Iterable[float | None]) -> float | None:
     """The lower median of those that are not None."""
-    known = sorted(v for v in values if v is not None)
-    return known[(len(known) - 1) // 2] if known else None
+    known = [v for v in values if v is not None]
+    return median_low(known) if known else None
 
 
 def trips(micros: Mapping[int, int], *, lost: int, seconds: float) -> Trips:
@@ -153,17 +156,11 @@ def trips(micros: Mapping[int, int], *, lost: int, seconds: float) -> Trips:
     count = sum(micros.values())
     if not count or seconds <= 0:
         raise ValueError("no round trips")
-    ordered = sorted(micros.items())
+    ordered = sorted(micros)
+    counted = list(accumulate(micros[us] for us in ordered))
 
     def percentile(share: float) -> float:
         """The nearest rank: at least this share of all round trips took no longer."""
-        rank, counted = math.ceil(share * count), 0
-        for us, times in ordered:
-            counted += times
-            if counted >= rank:
-                return us / 1000
-        raise AssertionError("a share above 1")
+        return ordered[bisect_left(counted, math.ceil(share * count))] / 1000
 
-    return Trips(
-        count, lost, seconds, percentile(0.5), percentile(0.9), percentile(0.99), ordered[-1][0] / 1000
-    )
+    return Trips(count, lost, seconds, percentile(0.5), percentile(0.9), percentile(0.99), ordered[-1] / 1000)

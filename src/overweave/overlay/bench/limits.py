@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+from overweave.core.grouping import grouped
+
 from .figures import MANY, ONE, OVERLAY, USER_SPACE, Device, Limit, Measured, middle
 
 ENOUGH = 0.9
@@ -37,7 +39,8 @@ def features(text: str) -> dict[str, bool]:
 
 def limits(pairs: Sequence[Measured], devices: Mapping[str, Device]) -> tuple[Limit, ...]:
     """The most general ones first; hosts with the same limit share one entry."""
-    share = min((r for name in (ONE, MANY) if (r := _median(pairs, name)) is not None), default=None)
+    medians = (middle(pair.ratio(name) for pair in pairs) for name in (ONE, MANY))
+    share = min((median for median in medians if median is not None), default=None)
     slow = share is not None and share < ENOUGH
     mtu = list(_mtu_limits(devices))
     cpu = list(_processor_limits(pairs, devices))
@@ -55,10 +58,6 @@ def limits(pairs: Sequence[Measured], devices: Mapping[str, Device]) -> tuple[Li
     return (*tunnel, *mtu, *cpu, *offload, *unknown)
 
 
-def _median(pairs: Sequence[Measured], name: str) -> float | None:
-    return middle(pair.ratio(name) for pair in pairs)
-
-
 def best_share(device: Device) -> float:
     """The share of the underlay's rate that the overlay could reach if only the wire limited it."""
     overlay_share = (device.inner_mtu - HEADERS) / (device.inner_mtu + device.overhead + FRAME)
@@ -74,9 +73,7 @@ def _tunnel_limits(devices: Mapping[str, Device], *, slow: bool) -> Iterator[Lim
 
 
 def _mtu_limits(devices: Mapping[str, Device]) -> Iterator[Limit]:
-    alike: dict[tuple[int, int, int], list[str]] = {}
-    for host, device in devices.items():
-        alike.setdefault((device.mtu, device.inner_mtu, device.overhead), []).append(host)
+    alike = grouped(((d.mtu, d.inner_mtu, d.overhead), host) for host, d in devices.items())
     for (mtu, inner, overhead), hosts in alike.items():
         share = best_share(devices[hosts[0]])
         text = (
@@ -93,32 +90,23 @@ def _mtu_limits(devices: Mapping[str, Device]) -> Iterator[Limit]:
 
 
 def _processor_limits(pairs: Sequence[Measured], order: Iterable[str]) -> Iterator[Limit]:
-    busiest: dict[str, float] = {}
-    every: dict[str, float] = {}
-    for pair in pairs:
-        for flow in pair.planes[OVERLAY].flows.values():
-            for host, busy in flow.busy.items():
-                if busy.all >= FULL:
-                    every[host] = max(every.get(host, 0), busy.all)
-                elif busy.busiest >= FULL:
-                    busiest[host] = max(busiest.get(host, 0), busy.busiest)
-    rest = {host: share for host, share in busiest.items() if host not in every}
-    for which, hosts in (("all processors are", every), ("one processor is", rest)):
-        if hosts:
-            share = f"up to {max(hosts.values()):.0%} of the time"
-            yield Limit(
-                "cpu",
-                f"{which} busy, {share}, while the overlay carries data",
-                tuple(h for h in order if h in hosts),
+    flows = (flow for pair in pairs for flow in pair.planes[OVERLAY].flows.values())
+    loads = grouped(load for flow in flows for load in flow.busy.items())
+    every = {host: max(busy.all for busy in loads[host]) for host in order if host in loads}
+    one = {host: max(busy.busiest for busy in loads[host]) for host in every if every[host] < FULL}
+    for which, shares in (("all processors are", every), ("one processor is", one)):
+        if hosts := tuple(host for host, share in shares.items() if share >= FULL):
+            text = (
+                f"{which} busy, up to {max(shares.values()):.0%} of the time, while the overlay carries data"
             )
+            yield Limit("cpu", text, hosts)
 
 
 def _offload_limits(devices: Mapping[str, Device]) -> Iterator[Limit]:
     for feature, means in FEATURES.items():
-        off: dict[str, list[str]] = {}
-        for host, device in devices.items():
-            if device.features is not None and device.features.get(feature) is False:
-                off.setdefault(device.interface, []).append(host)
+        off = grouped(
+            (d.interface, h) for h, d in devices.items() if (d.features or {}).get(feature) is False
+        )
         for interface, hosts in off.items():
             yield Limit("offload", f"{feature} of {interface} is off: {means}", tuple(hosts))
     if unknown := [host for host, device in devices.items() if device.features is None]:

@@ -56,8 +56,8 @@ class Bench:
         return replace(result, advice=advice(result, self.links(), tried))
 
     def tune(self, kind: str, steps: Sequence[TuneLink]) -> Trial:
-        """Try a kind of settings, and keep it where it helps. Raises if the proof is red with it; it is taken
-        back then."""
+        """Try a kind of settings, and keep it where it helps. Raises if the proof is red with it; it is then
+        rolled back."""
         trial = Trial(kind, {step.host: step.command for step in steps})
         try:
             trial = replace(trial, comparisons=compare(self._take_turns(kind, steps)))
@@ -82,7 +82,7 @@ class Bench:
         return any(trial.kind in links[host].tuned for host in trial.commands)
 
     def _take_turns(self, kind: str, steps: Sequence[TuneLink]) -> list[list[Measured]]:
-        """All turns are one guarded plan: however this run ends, the hosts go back by themselves."""
+        """All turns are one guarded plan: however this run ends, the hosts roll back by themselves."""
         session = self._session
         rounds = trial_rounds(session.fleet.names, {step.host for step in steps})
         seconds = len(TURNS) * len(rounds) * len(RATES) * self._wanted.seconds

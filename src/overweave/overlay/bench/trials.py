@@ -42,7 +42,7 @@ class Comparison:
 
 @dataclass(frozen=True)
 class Trial:
-    """``commands`` were tried, by host. ``error`` is what a host said that refused its command."""
+    """``commands`` were tried, by host. ``error`` is what a host printed that refused its command."""
 
     kind: str
     commands: Mapping[str, str]
@@ -62,7 +62,7 @@ def trial_rounds(hosts: Sequence[str], changed: Collection[str]) -> list[tuple[P
     couples = list(zip(hosts[::2], hosts[1::2], strict=False))
     odd = [(hosts[-1], hosts[0])] if len(hosts) % 2 and hosts[-1] in changed else []
     there = [[(a, b) for a, b in couples if a in changed or b in changed], odd]
-    return [way for pairs in there if pairs for way in (tuple(pairs), tuple((b, a) for a, b in pairs))]
+    return [round_ for pairs in there if pairs for round_ in (tuple(pairs), tuple((b, a) for a, b in pairs))]
 
 
 def compare(turns: Sequence[Sequence[Measured]]) -> tuple[Comparison, ...]:

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 from ipaddress import IPv4Network
 
 from overweave.core.findings import Finding, error, warning
+from overweave.core.ip import ipv4_networks
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import addresses
 from overweave.overlay.free_subnets import free_overlay_subnet
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
@@ -30,18 +31,16 @@ def _free_subnet(facts: FleetFacts) -> str:
     return f"take one that is free on all hosts: `--subnet {free}`, or `network: subnet:` in the inventory"
 
 
-def advertised(facts: FleetFacts) -> list[Finding]:
-    _, refused = addresses(facts)
-    return [error("addresses.advertise", e.message, fix=e.hint, host=e.host) for e in refused]
+def advertised(facts: FleetFacts) -> Iterator[Finding]:
+    for e in addresses(facts)[1]:
+        yield error("addresses.advertise", e.message, fix=e.hint, host=e.host)
 
 
-def nat(facts: FleetFacts) -> list[Finding]:
+def nat(facts: FleetFacts) -> Iterator[Finding]:
     """Finds hosts that would advertise VirtualBox's address, which reaches nobody."""
-    chosen, _ = addresses(facts)
     if len(facts.fleet.hosts) < 2:
-        return []
-    findings = []
-    for name, advertise in chosen.items():
+        return
+    for name, advertise in addresses(facts)[0].items():
         if advertise.address == NAT:
             others = [
                 f"{i.name} ({a.ip})"
@@ -49,84 +48,71 @@ def nat(facts: FleetFacts) -> list[Finding]:
                 for a in i.addresses
                 if str(a.ip) != NAT and not i.is_dockers
             ]
-            findings.append(
-                error(
-                    "addresses.nat",
-                    f"it would advertise {NAT}, which VirtualBox gives to every machine behind its NAT",
-                    matters="no other host reaches it there (moby/moby#17248)",
-                    fix="set `advertise:` in the inventory to an address that the others reach: it has "
-                    f"{', '.join(others) or 'no other'}",
-                    host=name,
-                )
+            yield error(
+                "addresses.nat",
+                f"it would advertise {NAT}, which VirtualBox gives to every machine behind its NAT",
+                matters="no other host reaches it there (moby/moby#17248)",
+                fix="set `advertise:` in the inventory to an address that the others reach: it has "
+                f"{', '.join(others) or 'no other'}",
+                host=name,
             )
-    return findings
 
 
-def resolvers(facts: FleetFacts) -> list[Finding]:
-    return [
-        error(
-            "addresses.resolvers",
-            f"its name server {resolver} is inside the subnet {facts.fleet.network.subnet}",
-            matters="containers of the overlay would look for it inside the overlay (moby/moby#19499)",
-            host=name,
-            fix=_free_subnet(facts),
-        )
-        for name, machine in facts.machines.items()
-        for resolver in machine.names.resolvers
-        if resolver in facts.fleet.network.subnet
-    ]
+def resolvers(facts: FleetFacts) -> Iterator[Finding]:
+    for name, machine in facts.machines.items():
+        for resolver in machine.names.resolvers:
+            if resolver in facts.fleet.network.subnet:
+                yield error(
+                    "addresses.resolvers",
+                    f"its name server {resolver} is inside the subnet {facts.fleet.network.subnet}",
+                    matters="containers of the overlay would look for it inside the overlay "
+                    "(moby/moby#19499)",
+                    host=name,
+                    fix=_free_subnet(facts),
+                )
 
 
-def room(facts: FleetFacts) -> list[Finding]:
+def room(facts: FleetFacts) -> Iterator[Finding]:
     subnet, hosts = facts.fleet.network.subnet, len(facts.fleet.hosts)
     usable = max(subnet.num_addresses - TAKEN, 0)
     if usable >= ENOUGH * hosts:
-        return []
+        return
     enough = usable >= LEAST * hosts
-    make = warning if enough else error
-    return [
-        make(
-            "addresses.room",
-            f"{subnet} has {usable} addresses for containers on {hosts} hosts",
-            matters="Overweave takes two on each host, and the rest is soon used up (moby/moby#43052)"
-            if enough
-            else "Overweave takes two on each host",
-            fix="choose a larger subnet with --subnet or `network: subnet:`",
-        )
-    ]
+    rest = ", and the rest is soon used up (moby/moby#43052)" if enough else ""
+    yield (warning if enough else error)(
+        "addresses.room",
+        f"{subnet} has {usable} addresses for containers on {hosts} hosts",
+        matters=f"Overweave takes two on each host{rest}",
+        fix="choose a larger subnet with --subnet or `network: subnet:`",
+    )
 
 
 def subnets(facts: FleetFacts) -> list[Finding]:
-    findings = [
-        finding for name in facts.fleet.names for finding in _overlaps(facts.fleet, facts.hosts[name])
-    ]
+    findings = [found for name in facts.fleet.names for found in _overlaps(facts.fleet, facts.hosts[name])]
     findings += _covered_peers(facts, {finding.host for finding in findings})
     another = _free_subnet(facts) if findings else ""
     return [replace(finding, fix=another) for finding in findings]
 
 
-def _covered_peers(facts: FleetFacts, refused: set[str]) -> list[Finding]:
+def _covered_peers(facts: FleetFacts, refused: set[str]) -> Iterator[Finding]:
     """Single addresses that a host reaches through a router, and that lie in the wanted subnet. Not once the
     overlay exists: the host's connections may then lead into it. `resolvers` reports name servers."""
     wanted = facts.fleet.network.subnet
-    findings = []
     for host in facts.hosts.values():
-        exists = isinstance(host.engine, Engine) and host.engine.network(facts.fleet.network.name)
+        exists = host.network(facts.fleet.network.name)
         servers = {IPv4Network(resolver) for resolver in host.peers.resolvers}
         peers = (k for k in host.known if k.subnet.prefixlen == 32 and k.subnet not in servers)
         covered = next((k for k in peers if k.subnet.overlaps(wanted)), None)
         if covered and not exists and host.name not in refused:
             seen = f"the subnet {wanted} covers {covered.subnet.network_address}: {covered.why}"
             matters = "containers would not reach what is there"
-            findings.append(warning("addresses.peers", seen, matters=matters, host=host.name))
-    return findings
+            yield warning("addresses.peers", seen, matters=matters, host=host.name)
 
 
-def _overlaps(fleet: Fleet, host: HostFacts) -> list[Finding]:
+def _overlaps(fleet: Fleet, host: HostFacts) -> Iterator[Finding]:
     wanted = fleet.network.subnet
     # A wide route through a router may lead anywhere: to a company's whole 10.0.0.0/8, or into a VPN that
     # takes all traffic in two halves.
-    findings = []
     routed = {route.destination for route in host.interfaces.routes}
     by_policy = (route for route in host.policy_routes if route.destination not in routed)
     for route in (*host.interfaces.routes, *by_policy):
@@ -134,32 +120,14 @@ def _overlaps(fleet: Fleet, host: HostFacts) -> list[Finding]:
             wide = route.gateway and route.destination.prefixlen < wanted.prefixlen
             # A rule may keep the containers' packets from another table anyway.
             beyond = wide or route.destination not in routed
-            findings.append(
-                (warning if beyond else error)(
-                    "addresses.routes",
-                    f"the subnet {wanted} overlaps the route to {route.destination} on {route.interface}",
-                    matters="containers would not reach what is there" if beyond else "",
-                    host=host.name,
-                )
+            yield (warning if beyond else error)(
+                "addresses.routes",
+                f"the subnet {wanted} overlaps the route to {route.destination} on {route.interface}",
+                matters="containers would not reach what is there" if beyond else "",
+                host=host.name,
             )
-    networks = host.engine.networks if isinstance(host.engine, Engine) else ()
-    for network in networks:
-        for text in network.subnets:
-            subnet = _ipv4(text)
-            is_ours = network.name == fleet.network.name
-            if subnet and not is_ours and subnet not in routed and subnet.overlaps(wanted):
-                findings.append(
-                    error(
-                        "addresses.networks",
-                        f"the subnet {wanted} overlaps {subnet} of the docker network {network.name}",
-                        host=host.name,
-                    )
-                )
-    return findings
-
-
-def _ipv4(text: str) -> IPv4Network | None:
-    try:
-        return IPv4Network(text, strict=False)
-    except ValueError:
-        return None
+    for network in host.networks:
+        for subnet in ipv4_networks(network.subnets):
+            if network.name != fleet.network.name and subnet not in routed and subnet.overlaps(wanted):
+                seen = f"the subnet {wanted} overlaps {subnet} of the docker network {network.name}"
+                yield error("addresses.networks", seen, host=host.name)

@@ -85,17 +85,8 @@ def _parse(line: str) -> Advisory:
     return Advisory(ranges, frozenset(where.split()), Severity(severity), seen, sources, fix)
 
 
-def engines(facts: FleetFacts) -> list[Finding]:
-    """What is known to harm this fleet's overlay."""
-    return _of_engines(facts, "")
-
-
-def of_encrypted(facts: FleetFacts) -> list[Finding]:
-    """What would harm an encrypted network on these hosts."""
-    return _of_engines(facts, ENCRYPTED)
-
-
-def _of_engines(facts: FleetFacts, given: str) -> list[Finding]:
+def engines(facts: FleetFacts, given: str = "") -> list[Finding]:
+    """What is known to harm this fleet's overlay; with ``given``, what would under this condition."""
     return [
         advisory.finding(engine.version, name)
         for advisory in table()
@@ -118,5 +109,4 @@ def of_upgrade(facts: FleetFacts, to: str) -> list[Finding]:
 
 
 def _engines(facts: FleetFacts) -> Iterator[tuple[str, Engine]]:
-    hosts = ((name, facts.hosts[name].engine) for name in facts.fleet.names)
-    return ((name, engine) for name, engine in hosts if isinstance(engine, Engine))
+    return ((name, facts.engines[name]) for name in facts.fleet.names if name in facts.engines)

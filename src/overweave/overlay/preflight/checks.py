@@ -91,5 +91,4 @@ def findings(facts: FleetFacts, *, replace_network: bool = False) -> list[Findin
     """All findings, the most severe first, then from the lowest layer up."""
     chosen = merged(CHECKS, backend_of(facts.fleet).checks.preflight())
     checks = (*chosen, network.in_use if replace_network else network.attributes)
-    all_findings = [finding for check in checks for finding in check(facts)]
-    return sorted(all_findings, key=rank)
+    return sorted((finding for check in checks for finding in check(facts)), key=rank)

@@ -6,15 +6,9 @@ from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Network
 
 from overweave.core.findings import Finding, error, warning
-from overweave.overlay.free_subnets import (
-    FIRST_OF_POOL,
-    common,
-    free_bridge_subnet,
-    free_swarm_pool,
-    known,
-)
+from overweave.core.ip import ipv4_networks
+from overweave.overlay.free_subnets import FIRST_OF_POOL, common, free_bridge_subnet, free_swarm_pool, known
 from overweave.overlay.gateway_bridge import command, hosts_that_need_bridge
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.known import Known
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
@@ -22,26 +16,24 @@ from overweave.remote.steps.networks import GATEWAY_BRIDGE
 EXAMPLE = IPv4Network("10.255.252.0/22")
 
 
-def gateway_bridges(facts: FleetFacts) -> list[Finding]:
+def gateway_bridges(facts: FleetFacts) -> Iterator[Finding]:
     """Bridges that are needed and can't be created: see `gateway_bridge`."""
     wanted = hosts_that_need_bridge(facts)
     if not wanted or free_bridge_subnet(facts):
-        return []
-    return [
-        error(
+        return
+    for host, why in wanted.items():
+        yield error(
             "covered.no-range",
             f"no private subnet is free for {GATEWAY_BRIDGE}, by which containers leave their host",
             matters=why,
             fix=f"make it with a range that the host does not need: `{command(EXAMPLE)}`",
             host=host,
         )
-        for host, why in wanted.items()
-    ]
 
 
 def covered_by_pools(facts: FleetFacts) -> list[tuple[IPv4Network, Known]]:
     """The pools of an existing swarm that cover something that a host reaches, each with that."""
-    return covered_by(facts, _subnets(facts.swarm.cluster.pools)) if facts.swarm else []
+    return covered_by(facts, ipv4_networks(facts.swarm.cluster.pools)) if facts.swarm else []
 
 
 def covered_by(facts: FleetFacts, subnets: Iterable[IPv4Network]) -> list[tuple[IPv4Network, Known]]:
@@ -49,28 +41,23 @@ def covered_by(facts: FleetFacts, subnets: Iterable[IPv4Network]) -> list[tuple[
     return list(_covered(subnets, _widest(facts)))
 
 
-def by_bridges(facts: FleetFacts) -> list[Finding]:
+def by_bridges(facts: FleetFacts) -> Iterator[Finding]:
     """Bridges that cut a host off from the administrator or from another host."""
-    findings = []
     known_subnets = common(facts)
     for name in facts.fleet.names:
-        host = facts.hosts[name]
-        for network in host.engine.networks if isinstance(host.engine, Engine) else ():
+        for network in facts.hosts[name].networks:
             if network.driver != "bridge":
                 continue
-            for subnet, covered in _covered(_subnets(network.subnets), known_subnets):
-                findings.append(
-                    warning(
-                        "covered.by-a-bridge",
-                        f"the docker network {network.name} has {subnet}, and {covered.why}",
-                        matters="what the host sends there ends up in that bridge (moby#27890)",
-                        fix=_other_bridge(facts)
-                        if network.name == GATEWAY_BRIDGE
-                        else f"recreate {network.name} with another `--subnet`",
-                        host=name,
-                    )
+            for subnet, covered in _covered(ipv4_networks(network.subnets), known_subnets):
+                yield warning(
+                    "covered.by-a-bridge",
+                    f"the docker network {network.name} has {subnet}, and {covered.why}",
+                    matters="what the host sends there ends up in that bridge (moby#27890)",
+                    fix=_other_bridge(facts)
+                    if network.name == GATEWAY_BRIDGE
+                    else f"recreate {network.name} with another `--subnet`",
+                    host=name,
                 )
-    return findings
 
 
 def _other_bridge(facts: FleetFacts) -> str:
@@ -81,35 +68,31 @@ def _other_bridge(facts: FleetFacts) -> str:
     )
 
 
-def by_overlays(facts: FleetFacts) -> list[Finding]:
+def by_overlays(facts: FleetFacts) -> Iterator[Finding]:
     """Overlays that cut their containers off from something that hosts reach."""
     networks = {
         network.name: network
         for host in facts.hosts.values()
-        if isinstance(host.engine, Engine)
-        for network in host.engine.networks
+        for network in host.networks
         if network.driver == "overlay" and network.subnets and network.name != facts.fleet.network.name
     }
     known_subnets = _widest(facts)
-    findings = []
     for name, network in sorted(networks.items()):
-        for subnet, covered in _covered(_subnets(network.subnets), known_subnets):
-            is_ingress = network.is_ingress
-            findings.append(
-                warning(
-                    "covered.by-ingress" if is_ingress else "covered.by-an-overlay",
-                    f"the swarm's network {name} has {subnet}, and {covered.why}"
-                    if is_ingress
-                    else f"the overlay {name} has {subnet}, and {covered.why}",
-                    matters="containers of services with published ports don't reach it (moby#50011)"
-                    if is_ingress
-                    else "its containers don't reach it",
-                    fix=_other_ingress(facts, name)
-                    if is_ingress
-                    else f"recreate {name} with another `--subnet`",
+        for subnet, covered in _covered(ipv4_networks(network.subnets), known_subnets):
+            if network.is_ingress:
+                yield warning(
+                    "covered.by-ingress",
+                    f"the swarm's network {name} has {subnet}, and {covered.why}",
+                    matters="containers of services with published ports don't reach it (moby#50011)",
+                    fix=_other_ingress(facts, name),
                 )
-            )
-    return findings
+            else:
+                yield warning(
+                    "covered.by-an-overlay",
+                    f"the overlay {name} has {subnet}, and {covered.why}",
+                    matters="its containers don't reach it",
+                    fix=f"recreate {name} with another `--subnet`",
+                )
 
 
 def _other_ingress(facts: FleetFacts, name: str) -> str:
@@ -128,18 +111,10 @@ def _widest(facts: FleetFacts) -> list[Known]:
     return sorted(known(facts), key=lambda k: k.subnet.prefixlen)
 
 
-def _subnets(texts: Iterable[str]) -> list[IPv4Network]:
-    return [IPv4Network(text, strict=False) for text in texts if ":" not in text]
-
-
 def _covered(
     subnets: Iterable[IPv4Network], known_subnets: Iterable[Known]
 ) -> Iterator[tuple[IPv4Network, Known]]:
     """Each subnet that covers something, with the first thing that it covers."""
     for subnet in subnets:
-        covered = next(
-            (known for known in known_subnets if not known.wide and known.subnet.overlaps(subnet)),
-            None,
-        )
-        if covered:
+        if covered := next((k for k in known_subnets if not k.wide and k.subnet.overlaps(subnet)), None):
             yield subnet, covered

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
+from overweave.core.grouping import grouped
+
 Direction = tuple[str, str]
 MANY = 12
 """Up to this many directions without a common host get a finding each. More than that share one."""
@@ -46,10 +48,7 @@ def groups(failing: Collection[Direction], measured: Collection[Direction]) -> I
     order = dict.fromkeys(measured)
     whole = order.keys() & failing
     left = {direction: None for direction in order if direction in whole}
-    hosts: dict[str, list[Direction]] = {}
-    for direction in order:
-        for name in direction:
-            hosts.setdefault(name, []).append(direction)
+    hosts = grouped((name, direction) for direction in order for name in direction)
     targets = {to for _, to in order}
     if len(left) == len(order) and len(hosts) > 2 and len(targets) > 1:
         yield Group(tuple(left))

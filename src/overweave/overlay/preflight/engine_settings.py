@@ -48,9 +48,8 @@ class Setting:
     def turning_off(self, host: HostFacts) -> str:
         """A reload keeps a setting that is missing in daemon.json, and ignores flags: these count only at a
         start."""
-        up = isinstance(host.engine, Engine) and host.engine.running
         start = "`systemctl restart docker`, which stops its containers for a moment"
-        if not up:
+        if not host.running:
             start = "`systemctl reset-failed docker; systemctl start docker`"
         if isinstance(host.unit, Unit) and self.flag.search(host.unit.exec_start):
             return f"take --{self.key} out of ExecStart by `systemctl edit --full docker`, then {start}"
@@ -58,7 +57,7 @@ class Setting:
             value = "" if self.on is True else "[= ]"
             away = f"sed -i 's/--{self.key}{value}[^ \"]*//' $(grep -ls -e --{self.key} {FILES})"
             return f"`{away}`, then {start}"
-        then = "`systemctl reload docker`" if up and self.reloads else start
+        then = "`systemctl reload docker`" if host.running and self.reloads else start
         return f'write `"{self.key}": {self.off}` into /etc/docker/daemon.json, then {then}'
 
 

@@ -24,37 +24,37 @@ LISTED = 16
 """How many addresses a rule may list."""
 
 
-def ports(facts: FleetFacts) -> list[Finding]:
+def ports(facts: FleetFacts) -> Iterator[Finding]:
     """One finding for the whole fleet.
 
     Only hosts with a public address of their own are checked. Nobody can tell who else uses a private
     network, or what a cloud lets through to an address that it translates.
     """
     if facts.fleet.tunnel:
-        return _open_beside_tunnel(facts)
+        yield from _open_beside_tunnel(facts)
+        return
     control, needs = backend_of(facts.fleet).control_addresses(facts), needs_by_host(facts)
     of_hosts = {name: set(_exposed(facts, name, control, needs[name])) for name in facts.machines}
     exposed = {name: found for name, found in of_hosts.items() if found}
     if not exposed:
-        return []
+        return
     ports_of_all = sorted({port for found in exposed.values() for port in found})
-    return [
-        warning(
-            "firewall.exposed",
-            f"{', '.join(map(str, ports_of_all))} can be reached from the Internet on " + some(exposed),
-            matters=MATTERS,
-            fix=_fix(facts, ports_of_all, exposed),
-        )
-    ]
+    yield warning(
+        "firewall.exposed",
+        f"{', '.join(map(str, ports_of_all))} can be reached from the Internet on " + some(exposed),
+        matters=MATTERS,
+        fix=_fix(facts, ports_of_all, exposed),
+    )
 
 
-def _open_beside_tunnel(facts: FleetFacts) -> list[Finding]:
+def _open_beside_tunnel(facts: FleetFacts) -> Iterator[Finding]:
     """A deployment closes them, so somebody has opened them since."""
     tunnels = {name: facts.hosts[name].tunnel for name in facts.fleet.names}
     names = [name for name, tunnel in tunnels.items() if tunnel.running and not tunnel.closed]
     seen = f"the overlay's ports are open outside of the tunnel on {some(names)}"
     fix = "`fab deploy-overlay` closes them"
-    return [warning("firewall.exposed", seen, matters=MATTERS, fix=fix)] if names else []
+    if names:
+        yield warning("firewall.exposed", seen, matters=MATTERS, fix=fix)
 
 
 def _exposed(

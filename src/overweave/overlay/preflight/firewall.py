@@ -9,11 +9,11 @@ from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from operator import or_
 
 from overweave.core.findings import Finding, Outage, Severity, note, warning
+from overweave.core.grouping import grouped
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import Advertise, addresses
 from overweave.overlay.backend import backend_of
 from overweave.remote.facts.between.report import Port
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.tunnel import INTERFACE
@@ -33,11 +33,8 @@ MANY = 10
 
 def rules(facts: FleetFacts) -> list[Finding]:
     """An error for each rule that certainly drops a needed packet, a note for each that may drop one."""
-    by_host: dict[str, list[Finding]] = {}
-    for verdict in _judge_rules(facts):
-        by_host.setdefault(verdict.host, []).append(_as_finding(facts, verdict, of_vxlan(facts)))
-    for finding in relays(facts):
-        by_host.setdefault(finding.host, []).append(finding)
+    dropping = (_as_finding(facts, verdict) for verdict in _judge_rules(facts))
+    by_host = grouped((finding.host, finding) for finding in (*dropping, *relays(facts)))
     for name, machine in facts.machines.items():
         if machine.firewall.problem:
             findings = by_host.setdefault(name, [])
@@ -128,36 +125,28 @@ def _judge_plane(facts: FleetFacts, plane: _Plane) -> Iterator[_Verdict]:
                 yield _Verdict(name, dropped, lost or packets, dropped.certain and bool(lost), outgoing, own)
 
 
-def _as_finding(facts: FleetFacts, verdict: _Verdict, frames: Port) -> Finding:
+def _as_finding(facts: FleetFacts, verdict: _Verdict) -> Finding:
+    frames, peers = of_vxlan(facts), tuple(dict.fromkeys(verdict.packets.values()))
+    firewall = facts.machines[verdict.host].firewall
+    planes = (Outage.DATA if _port_of(p) == frames else Outage.CONTROL for p in verdict.packets)
     ports = ", ".join(dict.fromkeys(f"{p.protocol} {p.port}" for p in verdict.packets))
     return Finding(
         "firewall.output" if verdict.outgoing else "firewall.input",
         Severity.ERROR if verdict.certain else Severity.NOTE,
         f"{culprit(verdict.dropped)} {'drops' if verdict.certain else 'may drop'} {ports} "
-        f"{'to' if verdict.outgoing else 'from'} {', '.join(dict.fromkeys(verdict.packets.values()))}",
+        f"{'to' if verdict.outgoing else 'from'} {', '.join(peers)}",
         _matters(verdict.packets, frames),
-        remedy(
-            verdict.dropped,
-            list(verdict.packets),
-            own=verdict.own,
-            firewall=facts.machines[verdict.host].firewall,
-        ),
+        remedy(verdict.dropped, list(verdict.packets), own=verdict.own, firewall=firewall),
         verdict.host,
-        others=tuple(dict.fromkeys(verdict.packets.values())),
-        breaks=reduce(
-            or_, (Outage.DATA if _port_of(p) == frames else Outage.CONTROL for p in verdict.packets)
-        ),
+        others=peers,
+        breaks=reduce(or_, planes),
     )
 
 
 def _arrived(facts: FleetFacts, direction: tuple[str, str], packet: Packet, frames: Port) -> bool:
     """Whether such a packet arrived when the paths between the hosts were measured."""
     path = facts.pairs.paths.get(direction) if facts.pairs else None
-    if path is None:
-        return False
-    if _port_of(packet) == frames:
-        return path.vxlan is not None and path.vxlan.arrived > 0
-    return path.ports.get(_port_of(packet)) == "ok"
+    return bool(path and path.passes(_port_of(packet), frames))
 
 
 def _port_of(packet: Packet) -> Port:
@@ -195,70 +184,48 @@ def _matters(packets: Iterable[Packet], frames: Port) -> str:
     return "engines would not register in the store (moby/swarmkit#1434)"
 
 
-def flavours(facts: FleetFacts) -> list[Finding]:
-    findings = []
+def flavours(facts: FleetFacts) -> Iterator[Finding]:
     for name, machine in facts.machines.items():
-        tables = [
-            t for t in machine.firewall.tables if t.tool is not Tool.NFT and t.family == "ip" and t.rules
-        ]
-        tools = {t.tool for t in tables}
+        tools = {t.tool for t in machine.firewall.tables if t.family == "ip" and t.rules} - {Tool.NFT}
         if len(tools) > 1:
             plain = machine.firewall.tool
             other = next(tool for tool in tools if tool is not plain)
-            findings.append(
-                warning(
-                    "firewall.flavours",
-                    f"both iptables-nft and iptables-legacy have rules; `iptables` is {plain or 'none'}",
-                    matters="neither shows the rules of the other, and a packet must pass both "
-                    "(firewalld/firewalld#503)",
-                    fix=f"see `{other}-save`; move what is needed, then flush it with `{other} -F`",
-                    host=name,
-                )
+            yield warning(
+                "firewall.flavours",
+                f"both iptables-nft and iptables-legacy have rules; `iptables` is {plain or 'none'}",
+                matters="neither shows the rules of the other, and a packet must pass both "
+                "(firewalld/firewalld#503)",
+                fix=f"see `{other}-save`; move what is needed, then flush it with `{other} -F`",
+                host=name,
             )
-    return findings
 
 
-def engine_chains(facts: FleetFacts) -> list[Finding]:
+def engine_chains(facts: FleetFacts) -> Iterator[Finding]:
     """An engine writes its rules when it starts. A firewall that starts or reloads later may remove them."""
-    findings = []
     for name, machine in facts.machines.items():
-        host = facts.hosts[name]
-        if not (isinstance(host.engine, Engine) and host.engine.running):
-            continue
-        filters = [
-            t
-            for t in machine.firewall.tables
-            if (t.family, t.name) == ("ip", "filter") and t.tool is not Tool.NFT
-        ]
-        has_chains = any(
-            rule.target.startswith("DOCKER")
-            for table in filters
-            for rule in (table.chains["FORWARD"].rules if "FORWARD" in table.chains else ())
-        ) or any("docker" in table.name for table in machine.firewall.tables)
-        if has_chains or machine.firewall.problem:
+        host, tables = facts.hosts[name], machine.firewall.tables
+        filters = (t for t in tables if (t.family, t.name) == ("ip", "filter") and t.tool is not Tool.NFT)
+        forward = [table.chains["FORWARD"] for table in filters if "FORWARD" in table.chains]
+        in_iptables = any(rule.target.startswith("DOCKER") for chain in forward for rule in chain.rules)
+        in_nftables = any("docker" in table.name for table in tables)
+        if not host.running or in_iptables or in_nftables or machine.firewall.problem:
             continue
         if writes_no_rules(host):
-            policies = [t.chains["FORWARD"].policy for t in filters if "FORWARD" in t.chains]
-            if Act.DROP in policies:
-                findings.append(
-                    warning(
-                        "firewall.forward",
-                        "the engine leaves iptables alone, and the policy of FORWARD is DROP",
-                        matters="published ports and egress from containers are dead (moby/moby#33416)",
-                        fix="accept packets of docker0 and docker_gwbridge in FORWARD, or remove `iptables` "
-                        "= false from the engine's settings",
-                        host=name,
-                    )
-                )
-        elif machine.firewall.tool is not None:
-            findings.append(
-                warning(
-                    "firewall.engine-chains",
-                    "the engine's chains are gone from iptables",
-                    matters="published ports and egress from containers are dead (moby/moby#50443, "
-                    "firewalld/firewalld#503)",
-                    fix="`systemctl restart docker`",
+            if any(chain.policy == Act.DROP for chain in forward):
+                yield warning(
+                    "firewall.forward",
+                    "the engine leaves iptables alone, and the policy of FORWARD is DROP",
+                    matters="published ports and egress from containers are dead (moby/moby#33416)",
+                    fix="accept packets of docker0 and docker_gwbridge in FORWARD, or remove `iptables` "
+                    "= false from the engine's settings",
                     host=name,
                 )
+        elif machine.firewall.tool is not None:
+            yield warning(
+                "firewall.engine-chains",
+                "the engine's chains are gone from iptables",
+                matters="published ports and egress from containers are dead (moby/moby#50443, "
+                "firewalld/firewalld#503)",
+                fix="`systemctl restart docker`",
+                host=name,
             )
-    return findings

@@ -1,9 +1,10 @@
-"""Would a relay's packet filter drop the packets that it passes on between two other hosts?"""
+"""Would a relay's packet filter drop the packets that it forwards between two other hosts?"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from ipaddress import IPv4Address
+from itertools import permutations
 
 from overweave.core.findings import Finding, error
 from overweave.overlay.addresses import addresses
@@ -59,9 +60,8 @@ def _gets_own_rule(firewall: Firewall, table: Table) -> bool:
 def _forwarded(facts: FleetFacts, hosts: list[str], tables: list[Table]) -> Iterator[Packet]:
     advertise = addresses(facts)[0]
     known = {name: advertise[name] for name in hosts if name in advertise}
-    few = [
-        IPv4Address(known[name].address) for name in sorted(Samples(known).peers("", address_ranges(tables)))
-    ]
+    sampled = sorted(Samples(known).peers("", address_ranges(tables)))
+    few = dict.fromkeys(IPv4Address(known[name].address) for name in sampled)
     for port in (of_vxlan(facts), *(need.port for need in needs(facts) if need.everywhere and need.vital)):
-        for a, b in ((a, b) for a in few for b in few if a != b):
+        for a, b in permutations(few, 2):
             yield Packet(port.protocol, a, b, port.number, INTERFACE, forwarded_to=INTERFACE)

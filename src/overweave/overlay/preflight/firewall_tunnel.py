@@ -10,8 +10,10 @@ from bisect import bisect_right
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Address
+from itertools import combinations, product
 
 from overweave.core.findings import Finding, error, warning
+from overweave.core.grouping import grouped
 from overweave.overlay.addresses import Advertise, underlay_addresses
 from overweave.overlay.tunnel.connections import Connections, Pair, connections
 from overweave.remote.facts.fleet import FleetFacts
@@ -32,19 +34,14 @@ class _Loss:
     packet: Packet
 
 
-def tunnel_port(facts: FleetFacts) -> list[Finding]:
+def tunnel_port(facts: FleetFacts) -> Iterator[Finding]:
     """One finding for each host whose rules drop the tunnel's port: an error if that cuts it off from a peer,
     a warning if the tunnel depends on the host calling first."""
-    cutting: dict[str, list[_Loss]] = {}
-    hindering: dict[str, list[_Loss]] = {}
-    for _, losses, cut in _judge_pairs(facts):
-        for loss in losses:
-            (cutting if cut else hindering).setdefault(loss.host, []).append(loss)
-    return [
-        _as_finding(facts, name, cutting.get(name) or hindering[name], cut=name in cutting)
-        for name in facts.fleet.names
-        if name in cutting or name in hindering
-    ]
+    losses = grouped(((loss.host, cut), loss) for _, lost, cut in _judge_pairs(facts) for loss in lost)
+    for name in facts.fleet.names:
+        cut = (name, True) in losses
+        if (name, cut) in losses:
+            yield _as_finding(facts, name, losses[name, cut], cut=cut)
 
 
 def cut_by_rules(facts: FleetFacts) -> frozenset[Pair]:
@@ -66,17 +63,13 @@ def cut_by_rules(facts: FleetFacts) -> frozenset[Pair]:
 
 
 def _as_finding(facts: FleetFacts, name: str, losses: list[_Loss], *, cut: bool) -> Finding:
-    by_rule: dict[str, list[_Loss]] = {}
-    for loss in losses:
-        by_rule.setdefault(culprit(loss.dropped), []).append(loss)
     seen, fixes = [], []
-    for rule, lost in by_rule.items():
+    for rule, lost in grouped((culprit(loss.dropped), loss) for loss in losses).items():
         packets = [loss.packet for loss in lost]
         ports = ", ".join(dict.fromkeys(str(packet.port) for packet in packets))
         peers = some(dict.fromkeys(loss.peer for loss in lost))
-        seen.append(
-            f"{rule} drops the tunnel's udp {ports} {'to' if packets[0].outgoing else 'from'} {peers}"
-        )
+        side = "to" if packets[0].outgoing else "from"
+        seen.append(f"{rule} drops the tunnel's udp {ports} {side} {peers}")
         # WireGuard answers only its peers, and their addresses may change.
         fixes.append(remedy(lost[0].dropped, packets, own=None, firewall=facts.machines[name].firewall))
     matters = (
@@ -100,15 +93,14 @@ def _judge_pairs(facts: FleetFacts) -> Iterator[tuple[Pair, list[_Loss], bool]]:
     if not strict:
         return
     calls, begins, cut_off = _calls(facts)
-    names = list(ends)
-    for a, b in ((a, b) for at, a in enumerate(names) for b in names[at + 1 :] if a in strict or b in strict):
+    for a, b in (pair for pair in combinations(ends, 2) if not strict.isdisjoint(pair)):
         both = ((a, b), (b, a))
-        ways = [way for way in both if way in calls]
+        tried = [call for call in both if call in calls]
         if (a, b) in cut_off:
             # To open the port of a host behind a router helps only if the router forwards it.
-            ways = [(x, y) for x, y in both if not ends[y].hidden_from(x)] or list(both)
+            tried = [(x, y) for x, y in both if not ends[y].hidden_from(x)] or list(both)
         first, later = {}, {}
-        for x, y in ways:
+        for x, y in tried:
             port = calls.get((x, y), 0)
             first[x, y] = [*ends[x].sent(y, port), *ends[y].received(x)]
             later[x, y] = [
@@ -117,13 +109,13 @@ def _judge_pairs(facts: FleetFacts) -> Iterator[tuple[Pair, list[_Loss], bool]]:
                 *ends[y].sent(x, calls.get((y, x), 0), established=True),
                 *ends[x].received(y, established=True),
             ]
-        if (a, b) in cut_off or (ways and all(later.values())):
-            yield (a, b), [loss for way in ways for loss in (*first[way], *later[way])], True
-        elif len(ways) == 1 and not facts.survey and first[ways[0]]:
-            yield (a, b), first[ways[0]], True
+        if (a, b) in cut_off or (tried and all(later.values())):
+            yield (a, b), [loss for call in tried for loss in (*first[call], *later[call])], True
+        elif len(tried) == 1 and not facts.survey and first[tried[0]]:
+            yield (a, b), first[tried[0]], True
         elif not facts.survey:
             # If both call, each firewall takes the other's call for a reply.
-            yield (a, b), [loss for way in ways if way in begins for loss in first[way]], False
+            yield (a, b), [loss for call in tried if call in begins for loss in first[call]], False
 
 
 def as_it_will_run(facts: FleetFacts) -> Connections:
@@ -145,8 +137,8 @@ def _calls(facts: FleetFacts) -> tuple[dict[Pair, int], set[Pair], set[Pair]]:
     planned = as_it_will_run(facts)
     calls = {(a, e.host): e for a, entries in planned.entries.items() for e in entries if e.endpoint}
     return (
-        {way: number(entry.endpoint.rpartition(":")[2]) or 0 for way, entry in calls.items()},
-        {way for way, entry in calls.items() if entry.begins},
+        {call: number(entry.endpoint.rpartition(":")[2]) or 0 for call, entry in calls.items()},
+        {call for call, entry in calls.items() if entry.begins},
         set(planned.cut_off),
     )
 
@@ -167,10 +159,8 @@ class _End:
     def drops_any(self) -> bool:
         return any(
             self._judge(IPv4Address(edge), self._port, outgoing, established)
-            for edge in self._edges
+            for edge, outgoing, established in product(self._edges, (False, True), (False, True))
             if edge < 2**32
-            for outgoing in (False, True)
-            for established in (False, True)
         )
 
     def hidden_from(self, peer: str) -> bool:

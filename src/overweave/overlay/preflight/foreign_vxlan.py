@@ -13,7 +13,6 @@ from overweave.core.model import VNIS_OPTION
 from overweave.overlay.addresses import vxlan_port
 from overweave.overlay.backend import backend_of
 from overweave.overlay.backend_checks import Vnis
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.vxlan_devices import VxlanDevice
 
@@ -22,61 +21,54 @@ SOON = 100
 FILE_EXISTS = "error creating vxlan interface: file exists"
 
 
-def ports(facts: FleetFacts) -> list[Finding]:
+def ports(facts: FleetFacts) -> Iterator[Finding]:
     """Devices that keep the port to themselves."""
-    return [
-        error(
-            "pairs.vxlan-port",
-            f"UDP {device.port} is taken by {device.name}, a {device.mode} VXLAN device",
-            matters="the engine's devices can't share a port with it, and fail with `address already in use`",
-            fix=_vnis(facts).other_port or f"give {device.name} another port in the program that made it",
-            host=host,
-        )
-        for host, device in _on_our_port(facts)
-        if device.mode and device.up
-    ]
+    for host, device in _on_our_port(facts):
+        if device.mode and device.up:
+            yield error(
+                "pairs.vxlan-port",
+                f"UDP {device.port} is taken by {device.name}, a {device.mode} VXLAN device",
+                matters="the engine's devices can't share a port with it, and fail with "
+                "`address already in use`",
+                fix=_vnis(facts).other_port or f"give {device.name} another port in the program that made it",
+                host=host,
+            )
 
 
-def vnis(facts: FleetFacts) -> list[Finding]:
+def vnis(facts: FleetFacts) -> Iterator[Finding]:
     """Devices with the VNI of a network that exists, or that the deployment creates. Only the overlay's own
     is an error, since it works without the others."""
     devices = [(host, device) for host, device in _on_our_port(facts) if not device.mode]
     if not devices:
-        return []
+        return
     in_use, planned = networks_by_vni(facts), _vnis(facts).planned
-    findings = []
     for host, device in devices:
         if name := in_use.get(device.vni) or planned.get(device.vni):
             whose = f"as {name} has" if in_use else f"which {_allocator(facts)} gives to {name}"
-            findings.append(
-                (error if name == facts.fleet.network.name else warning)(
-                    "vxlan.foreign",
-                    f"{_describe(device)}, {whose}",
-                    matters=f"nothing on this host can join {name}: {FILE_EXISTS}",
-                    fix=remedy(facts, device.name),
-                    host=host,
-                )
+            yield (error if name == facts.fleet.network.name else warning)(
+                "vxlan.foreign",
+                f"{_describe(device)}, {whose}",
+                matters=f"nothing on this host can join {name}: {FILE_EXISTS}",
+                fix=remedy(facts, device.name),
+                host=host,
             )
-    return findings
 
 
-def next_vnis(facts: FleetFacts) -> list[Finding]:
+def next_vnis(facts: FleetFacts) -> Iterator[Finding]:
     """Devices with a VNI that one of the next networks would get."""
     devices = [(host, device) for host, device in _on_our_port(facts) if not device.mode]
     if not devices or (first := _vnis(facts).first) is None:
-        return []
+        return
     taken = {*networks_by_vni(facts), *_vnis(facts).planned}
-    return [
-        warning(
-            "vxlan.foreign",
-            f"{_describe(device)}, which {_allocator(facts)} will give to one of its next networks",
-            matters=f"nothing on this host could join that network: {FILE_EXISTS}",
-            fix=remedy(facts, device.name),
-            host=host,
-        )
-        for host, device in devices
-        if device.vni not in taken and first <= device.vni <= max(taken, default=first) + SOON
-    ]
+    for host, device in devices:
+        if device.vni not in taken and first <= device.vni <= max(taken, default=first) + SOON:
+            yield warning(
+                "vxlan.foreign",
+                f"{_describe(device)}, which {_allocator(facts)} will give to one of its next networks",
+                matters=f"nothing on this host could join that network: {FILE_EXISTS}",
+                fix=remedy(facts, device.name),
+                host=host,
+            )
 
 
 def networks_by_vni(facts: FleetFacts) -> dict[int, str]:
@@ -84,8 +76,7 @@ def networks_by_vni(facts: FleetFacts) -> dict[int, str]:
     return {
         int(vni): network.name
         for host in facts.hosts.values()
-        if isinstance(host.engine, Engine)
-        for network in host.engine.networks
+        for network in host.networks
         for vni in re.findall(r"\d{1,8}", network.options.get(VNIS_OPTION, ""), re.A)
     }
 

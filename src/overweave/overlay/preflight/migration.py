@@ -8,12 +8,6 @@ from overweave.remote.facts.fleet import FleetFacts
 
 def under_way(facts: FleetFacts) -> list[Finding]:
     names = [name for name, host in facts.hosts.items() if host.moving]
-    if not names:
-        return []
-    return [
-        error(
-            "move.under-way",
-            f"a move to a swarm is under way: {', '.join(names)}",
-            fix="`fab migrate --to swarm` continues it, `--finish` ends it, `--to consul` rolls it back",
-        )
-    ]
+    seen = f"a move to a swarm is under way: {', '.join(names)}"
+    fix = "`fab migrate --to swarm` continues it, `--finish` ends it, `--to consul` rolls it back"
+    return [error("move.under-way", seen, fix=fix)] if names else []

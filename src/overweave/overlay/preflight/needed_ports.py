@@ -8,7 +8,6 @@ from overweave.overlay.addresses import vxlan_port
 from overweave.overlay.backend import backend_of
 from overweave.remote.facts.between.paths import Listen
 from overweave.remote.facts.between.report import Port
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 
 ENGINE = frozenset({"dockerd", "dockerd-current", "docker"})
@@ -67,9 +66,8 @@ def listens(facts: FleetFacts) -> dict[str, tuple[Listen, ...]]:
     servers = fleet.control_plane
     for name, needed in needs_by_host(facts).items():
         quiet = backend_of(fleet).checks.logs_pings(facts.hosts[name])
-        engine = facts.hosts[name].engine
         # An engine in a swarm logs a plain ping as an attack.
-        swarm = isinstance(engine, Engine) and engine.swarm
+        swarm = name in facts.engines and facts.engines[name].swarm
         listeners: list[Listen] = []
         for need in needed:
             ping = not (swarm if need.owners == ENGINE else quiet)

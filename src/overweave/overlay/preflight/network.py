@@ -2,55 +2,43 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from overweave.core.findings import Finding, error
 from overweave.overlay.addresses import addresses
 from overweave.overlay.network import network_differences
 from overweave.overlay.occupied import refusals
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 
 
-def attributes(facts: FleetFacts) -> list[Finding]:
+def attributes(facts: FleetFacts) -> Iterator[Finding]:
     if addresses(facts)[1]:
-        return []
-    findings = []
+        return
     # All hosts list the same network, and what is wanted of it depends on all of them.
     compared: dict[str, Sequence[str]] = {}
     for host in facts.hosts.values():
-        network = host.engine.network(facts.fleet.network.name) if isinstance(host.engine, Engine) else None
-        if network is None:
+        if (network := host.network(facts.fleet.network.name)) is None:
             continue
         if (seen := repr(network)) not in compared:
             compared[seen] = network_differences(facts, network)
         if differences := compared[seen]:
-            findings.append(
-                error(
-                    "network.attributes",
-                    f"network {network.name} exists with other attributes: {'; '.join(differences)}",
-                    host=host.name,
-                    fix="ask for it as it is, choose another name with --network, or replace it with "
-                    "--replace-network",
-                )
+            yield error(
+                "network.attributes",
+                f"network {network.name} exists with other attributes: {'; '.join(differences)}",
+                host=host.name,
+                fix="ask for it as it is, choose another name with --network, or replace it with "
+                "--replace-network",
             )
-    return findings
 
 
-def in_use(facts: FleetFacts) -> list[Finding]:
-    """Users of a network that is to be replaced: they keep it from going."""
+def in_use(facts: FleetFacts) -> Iterator[Finding]:
+    """Users of a network that is to be replaced: they prevent its removal."""
     if addresses(facts)[1]:
-        return []
+        return
     name = facts.fleet.network.name
-    networks = [host.engine.network(name) for host in facts.hosts.values() if isinstance(host.engine, Engine)]
+    networks = (host.network(name) for host in facts.hosts.values())
     if not any(network_differences(facts, network) for network in networks if network):
-        return []
-    return [
-        error(
-            "network.in-use",
-            f"network {name} can't be replaced: {refusal.message}",
-            host=refusal.host,
-            fix=refusal.hint,
-        )
-        for refusal in refusals(facts)
-    ]
+        return
+    for refusal in refusals(facts):
+        seen = f"network {name} can't be replaced: {refusal.message}"
+        yield error("network.in-use", seen, fix=refusal.hint, host=refusal.host)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from overweave.core.findings import Finding, Severity, note, warning
 from overweave.core.ip import is_ipv6
@@ -11,7 +11,6 @@ from overweave.core.model import MTU_OPTION
 from overweave.overlay.addresses import addresses
 from overweave.overlay.network import carried, container_mtu, existing_overlay, mtu_option, underlay_mtu
 from overweave.remote.facts.between.paths import PairFacts, Path, Travel
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import number
 
@@ -28,7 +27,7 @@ TOO_LOSSY = 0.1
 
 
 def wanted_mtu(facts: FleetFacts) -> int:
-    """How large packets the underlay has to carry, in bytes: as the fleet asks for, else as the existing
+    """How large packets have to pass the underlay, in bytes: as the fleet asks for, else as the existing
     network was created, else as the hosts' interfaces allow."""
     fleet, advertise = facts.fleet, addresses(facts)[0].values()
     if fleet.network.mtu:
@@ -40,16 +39,14 @@ def wanted_mtu(facts: FleetFacts) -> int:
     return min(a.mtu for a in advertise)
 
 
-def room_for_ipv6(facts: FleetFacts) -> list[Finding]:
+def room_for_ipv6(facts: FleetFacts) -> Iterator[Finding]:
     """Overlays whose full packets don't fit between IPv6 addresses, as those that were created without an
     MTU option."""
     vteps = [a.address for a in addresses(facts)[0].values()]
     if len(vteps) < 2 or not all(map(is_ipv6, vteps)):
-        return []
+        return
     fits = mtu_option(facts, None)
-    engines = (host.engine for host in facts.hosts.values() if isinstance(host.engine, Engine))
-    overlays = {n.name: n for engine in engines for n in engine.networks if n.driver == "overlay"}
-    findings = []
+    overlays = {n.name: n for host in facts.hosts.values() for n in host.networks if n.driver == "overlay"}
     for name, network in sorted(overlays.items()):
         # Users' options are any text.
         if (excess := (number(network.options.get(MTU_OPTION, "1500")) or 0) - fits) <= 0:
@@ -63,72 +60,60 @@ def room_for_ipv6(facts: FleetFacts) -> list[Finding]:
             )
         elif name == facts.fleet.network.name:
             fix = "when no container is on it: `fab deploy-overlay --replace-network`"
-        findings.append(
-            warning(
-                "network.mtu",
-                f"containers on {name} have the MTU {container_mtu(network)}, which is {excess} bytes too "
-                "much: VXLAN takes 70 bytes over IPv6, and engines leave 50",
-                matters="full packets are dropped; TCP recovers only if it hears of that by ICMP",
-                fix=fix,
-            )
+        yield warning(
+            "network.mtu",
+            f"containers on {name} have the MTU {container_mtu(network)}, which is {excess} bytes too "
+            "much: VXLAN takes 70 bytes over IPv6, and engines leave 50",
+            matters="full packets are dropped; TCP recovers only if it hears of that by ICMP",
+            fix=fix,
         )
-    return findings
 
 
-def echoes(facts: FleetFacts) -> list[Finding]:
+def echoes(facts: FleetFacts) -> Iterator[Finding]:
     """Whether echo requests pass at all."""
     paths = facts.pairs.paths if facts.pairs else {}
     travels = {d: path.underlay for d, path in paths.items() if path.underlay}
     silent = [d for d, t in travels.items() if not t.arrived and not nothing_arrives(paths[d])]
     if not silent:
-        return []
+        return
     where = "between any hosts" if len(silent) == len(travels) else f"everywhere: {arrows(silent)}"
-    return [
-        note(
-            "pairs.icmp",
-            f"echo requests (ICMP) do not pass {where}",
-            matters="an overlay works without them, but round trips and packet sizes can't be measured there",
-        )
-    ]
+    yield note(
+        "pairs.icmp",
+        f"echo requests (ICMP) do not pass {where}",
+        matters="an overlay works without them, but round trips and packet sizes can't be measured there",
+    )
 
 
-def loss(facts: FleetFacts) -> list[Finding]:
+def loss(facts: FleetFacts) -> Iterator[Finding]:
     usable = _usable(facts)
     lossy = [d for d, t in usable.items() if _lost(t) >= LOST_AT_LEAST and _share(t) >= LOST_SHARE]
-    findings = []
     for group in groups(lossy, usable):
         worst = max((usable[d] for d in group.directions), key=_share)
         where = "" if group.peer else f", in {len(group.directions)} directions: {arrows(group.directions)}"
-        findings.append(
-            warning(
-                "pairs.loss",
-                f"packets get lost, up to {_lost(worst)} of {worst.sent}{where}",
-                matters="the gossip thinks that hosts which lose packets are dead: their containers vanish "
-                "(moby#35807)",
-                fix="see `ip -s link` and `ethtool -S` on both hosts for errors and drops",
-                host=group.host,
-                peer=group.peer,
-            )
+        yield warning(
+            "pairs.loss",
+            f"packets get lost, up to {_lost(worst)} of {worst.sent}{where}",
+            matters="the gossip thinks that hosts which lose packets are dead: their containers vanish "
+            "(moby#35807)",
+            fix="see `ip -s link` and `ethtool -S` on both hosts for errors and drops",
+            host=group.host,
+            peer=group.peer,
         )
-    return findings
 
 
-def round_trips(facts: FleetFacts) -> list[Finding]:
+def round_trips(facts: FleetFacts) -> Iterator[Finding]:
     trips = {d: t.milliseconds or 0 for d, t in _usable(facts).items()}
     slow = sorted((d for d in trips if trips[d] > SLOW_MILLISECONDS), key=lambda d: -trips[d])
     if not slow:
-        return []
+        return
     others = f", and more than {SLOW_MILLISECONDS:g} ms in {len(slow) - 1} more"
-    return [
-        note(
-            "pairs.round-trip",
-            f"a round trip takes {trips[slow[0]]:.0f} ms{others if len(slow) > 1 else ''}",
-            matters="the gossip is made for local networks: it suspects hosts that don't answer within 500 "
-            "ms",
-            host=slow[0][0],
-            peer=slow[0][1],
-        )
-    ]
+    yield note(
+        "pairs.round-trip",
+        f"a round trip takes {trips[slow[0]]:.0f} ms{others if len(slow) > 1 else ''}",
+        matters="the gossip is made for local networks: it suspects hosts that don't answer within 500 ms",
+        host=slow[0][0],
+        peer=slow[0][1],
+    )
 
 
 def _usable(facts: FleetFacts) -> dict[Direction, Travel]:
@@ -158,12 +143,12 @@ def _share(travel: Travel) -> float:
     return _lost(travel) / travel.sent
 
 
-def sizes(facts: FleetFacts) -> list[Finding]:
+def sizes(facts: FleetFacts) -> Iterator[Finding]:
     """Whether packets of the network's size arrive whole."""
     pairs = facts.pairs
     if pairs is None:
-        return []
-    carried: dict[Direction, int] = {}
+        return
+    narrow: dict[Direction, int] = {}
     dead = False
     for direction, travel in _usable(facts).items():
         path = pairs.paths[direction]
@@ -171,20 +156,21 @@ def sizes(facts: FleetFacts) -> list[Finding]:
         # A firewall that limits echoes may let no large one pass.
         whole = path.underlay if path.underlay is travel or not _is_rate_limited(path) else None
         outside = whole.largest if whole and whole.arrived else None
-        carries = min(size for size in (inside, outside) if size is not None)
-        if carries < pairs.mtu and _share(travel) < TOO_LOSSY:
-            # The engine's frames may be fragmented on their way, and so may those of this measurement.
+        mtu = min(size for size in (inside, outside) if size is not None)
+        if mtu < pairs.mtu and _share(travel) < TOO_LOSSY:
+            # The engine's frames may be fragmented on the path, and so may those of this measurement.
             dead = dead or inside is None or inside < pairs.mtu
-            carried[direction] = carries
-    return [_too_big(pairs, carried, dead)] if carried else []
+            narrow[direction] = mtu
+    if narrow:
+        yield _too_big(pairs, narrow, dead)
 
 
-def _too_big(pairs: PairFacts, carried: Mapping[Direction, int], dead: bool) -> Finding:
+def _too_big(pairs: PairFacts, narrow: Mapping[Direction, int], dead: bool) -> Finding:
     """A single finding, since there is a single MTU. It is an error if some full packets are lost for
     good."""
-    smallest = min(carried.values())
-    together = list(groups(carried, pairs.paths))
-    group = together[0] if len(together) == 1 else Group(tuple(carried))
+    smallest = min(narrow.values())
+    together = list(groups(narrow, pairs.paths))
+    group = together[0] if len(together) == 1 else Group(tuple(narrow))
     fate = "do not arrive, or only in fragments" if dead else "arrive only in fragments"
     return Finding(
         "pairs.mtu",

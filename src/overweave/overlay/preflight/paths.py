@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from functools import cache
 
@@ -13,7 +13,6 @@ from overweave.remote.agent import NO_PYTHON
 from overweave.remote.facts.between.paths import PairFacts, Path
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.docker_unit import Unit
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 
 from . import foreign_vxlan
@@ -22,26 +21,21 @@ from .firewall import explained
 from .needed_ports import ENGINE, GOSSIP_ISSUES, needs, of_vxlan
 
 
-def measured(facts: FleetFacts) -> list[Finding]:
+def measured(facts: FleetFacts) -> Iterator[Finding]:
     """What could not be measured, and why."""
-    findings = []
     port_taken = {finding.host for finding in foreign_vxlan.ports(facts)}
     for name, end in facts.pairs.ends.items() if facts.pairs else ():
         if end.lost:
-            fix = "install python3 there" if end.lost == NO_PYTHON else "try `fab preflight` again"
-            findings.append(
-                warning(
-                    "pairs.measured",
-                    f"the paths from and to it were not measured: {end.lost}",
-                    matters=f"a firewall between the hosts would be seen only after the deployment "
-                    f"({GOSSIP_ISSUES})",
-                    fix=fix,
-                    host=name,
-                )
+            yield warning(
+                "pairs.measured",
+                f"the paths from and to it were not measured: {end.lost}",
+                matters=f"a firewall between the hosts would be seen only after the deployment "
+                f"({GOSSIP_ISSUES})",
+                fix="install python3 there" if end.lost == NO_PYTHON else "try `fab preflight` again",
+                host=name,
             )
         elif end.no_vxlan and not _no_link(facts, name) and name not in port_taken:
-            findings.append(_no_vxlan(name, end.no_vxlan, of_vxlan(facts)))
-    return findings
+            yield _no_vxlan(name, end.no_vxlan, of_vxlan(facts))
 
 
 def _no_link(facts: FleetFacts, name: str) -> bool:
@@ -102,17 +96,11 @@ def paths(facts: FleetFacts) -> list[Finding]:
     ]
     rest = {d: path for d, path in pairs.paths.items() if d not in nothing}
     # Without a return path, no connection works and no program's answer arrives.
-    there_and_back = {d: path for d, path in rest.items() if d[::-1] not in nothing}
+    two_way = {d: path for d, path in rest.items() if d[::-1] not in nothing}
 
-    def passes(path: Path, port: Port) -> bool | None:
-        """None if that was not measured."""
-        if port == frames:
-            return path.vxlan.arrived > 0 if path.vxlan else None
-        return path.ports[port] == "ok" if port in path.ports else None
-
-    def of(port: Port, matters: str) -> None:
-        ways = rest if port == frames else there_and_back
-        known = {d: open_ for d, path in ways.items() if (open_ := passes(path, port)) is not None}
+    def check(port: Port, matters: str) -> None:
+        relevant = rest if port == frames else two_way
+        known = {d: open_ for d, path in relevant.items() if (open_ := path.passes(port, frames)) is not None}
         dead = [d for d, open_ in known.items() if not open_ and (*d, port) not in dropped_by_rules()]
         stuck = [
             name for name in dict.fromkeys(to for _, to in dead) if _listens_for_a_swarm(facts, name, port)
@@ -122,13 +110,13 @@ def paths(facts: FleetFacts) -> list[Finding]:
         blocked = (_blocked(pairs, group, port, matters, frames) for group in groups(dead, known))
         findings.extend(_in_tunnel(fleet, finding) for finding in blocked)
 
-    of(frames, f"names resolve and nothing answers ({GOSSIP_ISSUES})")
+    check(frames, f"names resolve and nothing answers ({GOSSIP_ISSUES})")
     spare: dict[Direction, list[Port]] = {}
     for need in needs(facts):
         if need.vital:
-            of(need.port, need.matters)
+            check(need.port, need.matters)
         else:
-            for direction in [d for d, path in there_and_back.items() if passes(path, need.port) is False]:
+            for direction in [d for d, path in two_way.items() if path.passes(need.port, frames) is False]:
                 spare.setdefault(direction, []).append(need.port)
     if spare:
         findings.append(_closed_but_unneeded(fleet, spare))
@@ -146,8 +134,8 @@ def _in_tunnel(fleet: Fleet, finding: Finding) -> Finding:
 def _listens_for_a_swarm(facts: FleetFacts, name: str, port: Port) -> bool:
     """Whether an engine has kept a port of the gossip after `docker swarm leave`, as some do. That swarm's
     gossip was encrypted, so the engine does not answer."""
-    engine, unit = facts.hosts[name].engine, facts.hosts[name].unit
-    if not isinstance(engine, Engine) or engine.swarm or not isinstance(unit, Unit) or unit.uses_store:
+    engine, unit = facts.engines.get(name), facts.hosts[name].unit
+    if not engine or engine.swarm or not isinstance(unit, Unit) or unit.uses_store:
         return False
     ends = facts.pairs.ends if facts.pairs else {}
     return any(taken.port == port and taken.process in ENGINE for taken in ends[name].taken)
@@ -191,11 +179,11 @@ def _where(group: Group, what: str) -> str:
     if group.peer:
         return what
     if group.host:
-        way = {
+        which = {
             (True, True): "from it and to it, with all of its peers",
             (True, False): "to it, from all of its peers",
         }.get((group.into, group.out_of), "from it, to all of its peers")
-        return f"{what}: {way} ({some_names(group.peers)})"
+        return f"{what}: {which} ({some_names(group.peers)})"
     count = len(group.directions)
     return f"{what}, in {count} directions: {arrows(group.directions)}"
 

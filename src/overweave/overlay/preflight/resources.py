@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from shlex import quote
 from statistics import median_low
 
@@ -9,7 +10,6 @@ from overweave.core.findings import Finding, error, warning
 from overweave.core.image_names import listed_name
 from overweave.core.printable import one_line
 from overweave.remote.facts.disks import LOGS
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 
 MEGA = 1_000_000
@@ -23,108 +23,87 @@ INODES = 2_000
 SKEW_SECONDS = 30.0
 
 
-def disks(facts: FleetFacts) -> list[Finding]:
-    return [finding for name in facts.machines for finding in _lack_of_space(facts, name)]
+def disks(facts: FleetFacts) -> Iterator[Finding]:
+    for name in facts.machines:
+        yield from _lack_of_space(facts, name)
 
 
-def _lack_of_space(facts: FleetFacts, name: str) -> list[Finding]:
-    fleet, host = facts.fleet, facts.hosts[name]
-    images = host.engine.images if isinstance(host.engine, Engine) else frozenset()
+def _lack_of_space(facts: FleetFacts, name: str) -> Iterator[Finding]:
+    fleet = facts.fleet
+    images = facts.engines[name].images if name in facts.engines else frozenset()
     need = 0
     if listed_name(fleet.images.probe) not in images:
         need += PROBE_IMAGE
     if name in fleet.agents and listed_name(fleet.store.image) not in images:
         need += STORE_IMAGE
-    findings = []
     for disk in facts.machines[name].disks:
         path, least = disk.path, need if disk.for_images else FILES
         # A deployment works without its audit log, and warns once.
         grave = warning if path == LOGS else error
         if not disk.writable:
-            findings.append(
-                grave(
-                    "resources.read-only",
-                    f"{path} can't be written to",
-                    matters="nobody could look up later what was changed here" if path == LOGS else "",
-                    fix=f"see `findmnt -T {path}` and, for errors of its disk, `dmesg`",
-                    host=name,
-                )
+            yield grave(
+                "resources.read-only",
+                f"{path} can't be written to",
+                matters="nobody could look up later what was changed here" if path == LOGS else "",
+                fix=f"see `findmnt -T {path}` and, for errors of its disk, `dmesg`",
+                host=name,
             )
         elif disk.free < least:
-            findings.append(
-                grave(
-                    "resources.disk",
-                    f"{path} has {_mega(disk.free)} free, and {_mega(least)} are needed",
-                    fix=f"make room: see `docker system df` and `du -x {path}`",
-                    host=name,
-                )
+            yield grave(
+                "resources.disk",
+                f"{path} has {_mega(disk.free)} free, and {_mega(least)} are needed",
+                fix=f"make room: see `docker system df` and `du -x {path}`",
+                host=name,
             )
         elif disk.for_images and need and disk.free < AMPLE:
-            findings.append(
-                warning(
-                    "resources.disk",
-                    f"{path} has only {_mega(disk.free)} free",
-                    matters="a full disk stops the store and the engine",
-                    fix=f"make room: see `docker system df` and `du -x {path}`",
-                    host=name,
-                )
+            yield warning(
+                "resources.disk",
+                f"{path} has only {_mega(disk.free)} free",
+                matters="a full disk stops the store and the engine",
+                fix=f"make room: see `docker system df` and `du -x {path}`",
+                host=name,
             )
         if disk.inodes is not None and disk.inodes < INODES:
-            findings.append(
-                warning(
-                    "resources.inodes",
-                    f"the file system of {path} can take {disk.inodes} more files",
-                    matters="an image has hundreds of files: the disk would be full with space left",
-                    fix=f"see `df -i {path}`; old images and containers go with `docker system prune`",
-                    host=name,
-                )
+            yield warning(
+                "resources.inodes",
+                f"the file system of {path} can take {disk.inodes} more files",
+                matters="an image has hundreds of files: the disk would be full with space left",
+                fix=f"see `df -i {path}`; old images and containers go with `docker system prune`",
+                host=name,
             )
-    return findings
 
 
 def _mega(size: int) -> str:
     return f"{size // MEGA} MB"
 
 
-def clocks(facts: FleetFacts) -> list[Finding]:
+def clocks(facts: FleetFacts) -> Iterator[Finding]:
     readings = {name: m.clock for name, m in facts.machines.items() if m.clock is not None}
     if not readings:
-        return []
+        return
     # If two hosts differ, nobody knows which is right; of three, the two that agree are.
-    middle = min(
-        (r for r in readings.values() if r.ahead == median_low(r.ahead for r in readings.values())),
-        key=lambda reading: reading.give,
-    )
-    findings = []
+    median = median_low(reading.ahead for reading in readings.values())
+    middle = min((r for r in readings.values() if r.ahead == median), key=lambda reading: reading.give)
     for name, reading in readings.items():
         skew = reading.ahead - middle.ahead
         if abs(skew) - reading.give - middle.give > SKEW_SECONDS:
-            findings.append(
-                warning(
-                    "resources.clock",
-                    f"its clock is {abs(skew):.0f} s {'ahead of' if skew > 0 else 'behind'} the other hosts'",
-                    matters="certificates are not valid yet, or no longer (moby/moby#24078), and logs "
-                    "mislead",
-                    fix="`timedatectl set-ntp true`, or chrony",
-                    host=name,
-                )
+            yield warning(
+                "resources.clock",
+                f"its clock is {abs(skew):.0f} s {'ahead of' if skew > 0 else 'behind'} the other hosts'",
+                matters="certificates are not valid yet, or no longer (moby/moby#24078), and logs mislead",
+                fix="`timedatectl set-ntp true`, or chrony",
+                host=name,
             )
-    return findings
 
 
-def own_names(facts: FleetFacts) -> list[Finding]:
-    return [
-        warning(
-            "resources.own-name",
-            f"it can't resolve its own name, {_own_name(facts, name)}",
-            matters="sudo and the engine's gossip wait for an answer that never comes",
-            fix=f"`echo 127.0.1.1 {quote(_own_name(facts, name))} >> /etc/hosts`",
-            host=name,
-        )
-        for name, machine in facts.machines.items()
-        if machine.names.knows_itself is False
-    ]
-
-
-def _own_name(facts: FleetFacts, name: str) -> str:
-    return one_line(facts.hosts[name].identity.hostname, 64)
+def own_names(facts: FleetFacts) -> Iterator[Finding]:
+    for name, machine in facts.machines.items():
+        if machine.names.knows_itself is False:
+            own = one_line(facts.hosts[name].identity.hostname, 64)
+            yield warning(
+                "resources.own-name",
+                f"it can't resolve its own name, {own}",
+                matters="sudo and the engine's gossip wait for an answer that never comes",
+                fix=f"`echo 127.0.1.1 {quote(own)} >> /etc/hosts`",
+                host=name,
+            )

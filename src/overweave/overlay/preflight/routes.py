@@ -27,7 +27,7 @@ MANY = 8
 """For more addresses than this, a rule names their subnet."""
 
 
-def findings(facts: FleetFacts, red: Collection[tuple[str, str]] = ()) -> list[Finding]:
+def findings(facts: FleetFacts, red: Collection[tuple[str, str]] = ()) -> Iterator[Finding]:
     """All findings about routes. They need ``facts.machines``.
 
     ``red``: pairs of hosts between which packets are known to get lost. A route between them that is unusual,
@@ -35,20 +35,18 @@ def findings(facts: FleetFacts, red: Collection[tuple[str, str]] = ()) -> list[F
     """
     routings = {name: machine.routing for name, machine in facts.machines.items() if machine.routing.detours}
     if not routings:
-        return []
+        return
     names, behind_routers = owners(facts), backend_of(facts.fleet).routers(facts)
     paths = facts.pairs.paths if facts.pairs else {}
     lost = {*red, *(pair for pair, path in paths.items() if path.vxlan and not path.vxlan.arrived)}
-    found = []
     for host, routing in routings.items():
         for detour in _to_peers(routing):
             peers = [names.get(address, address) for address in detour.addresses]
             is_red = any((host, peer) in lost or (peer, host) in lost for peer in peers)
             translated = host in behind_routers or detour.flow.source in routing.snat
             if finding := _peer(facts, host, detour, peers, is_red=is_red, translated=translated):
-                found.append(finding.about(peers))
-        found += [_bridge(host, routing, d) for d in routing.detours if d.flow.traffic is Traffic.BRIDGE]
-    return found
+                yield finding.about(peers)
+        yield from (_bridge(host, routing, d) for d in routing.detours if d.flow.traffic is Traffic.BRIDGE)
 
 
 def _to_peers(routing: Routing) -> Iterator[Detour]:

@@ -1,4 +1,4 @@
-"""A few hosts that stand for all. Routes and firewall rules treat addresses alike between the edges of their
+"""A few hosts that represent all. Routes and firewall rules treat addresses alike between the edges of their
 ranges, so a host that is fine with these peers is fine with a thousand. Pure."""
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from overweave.core.findings import Finding, note, warning
 from overweave.core.model import Fleet
 from overweave.core.printable import one_line
@@ -20,89 +22,64 @@ OFTEN = 3
 """An engine that systemd has restarted this often keeps dying."""
 
 
-def engine_condition(facts: FleetFacts) -> list[Finding]:
-    return [
-        finding for name in facts.fleet.names for finding in _engine_condition(facts.fleet, facts.hosts[name])
-    ]
+def engine_condition(facts: FleetFacts) -> Iterator[Finding]:
+    for name in facts.fleet.names:
+        if engine := facts.engines.get(name):
+            yield from _engine_condition(facts.fleet, facts.hosts[name], engine)
 
 
-def _engine_condition(fleet: Fleet, host: HostFacts) -> list[Finding]:
-    engine = host.engine
-    if not isinstance(engine, Engine):
-        return []
-    findings = []
+def _engine_condition(fleet: Fleet, host: HostFacts, engine: Engine) -> Iterator[Finding]:
     if LIVE_RESTORE.is_on(host) and (harm := backend_of(fleet).checks.harm_of_live_restore):
-        findings.append(
-            warning(
-                "engine.live-restore",
-                "live-restore is on",
-                matters=harm,
-                fix=LIVE_RESTORE.turning_off(host),
-                host=host.name,
-            )
-        )
+        fix = LIVE_RESTORE.turning_off(host)
+        yield warning("engine.live-restore", LIVE_RESTORE.seen, matters=harm, fix=fix, host=host.name)
     if engine.storage in COPYING or engine.on_loop:
         copies = engine.storage in COPYING
         how = "copies every layer in full" if copies else "keeps its data behind a loop device"
-        findings.append(
-            warning(
-                "engine.storage",
-                f"the storage driver {one_line(engine.storage, 40)} {how}",
-                matters="it is slow and fills the disk: the engine fell back to it, or was told to use it",
-                fix=f"use {'overlayfs' if engine.in_containerd else 'overlay2'} on ext4 or xfs: see "
-                "`storage-driver` in /etc/docker/daemon.json",
-                host=host.name,
-            )
+        yield warning(
+            "engine.storage",
+            f"the storage driver {one_line(engine.storage, 40)} {how}",
+            matters="it is slow and fills the disk: the engine fell back to it, or is configured to use it",
+            fix=f"use {'overlayfs' if engine.in_containerd else 'overlay2'} on ext4 or xfs: see "
+            "`storage-driver` in /etc/docker/daemon.json",
+            host=host.name,
         )
     # Whoever chose a cluster store knows that it is deprecated.
     warnings = [one_line(w, 120).removeprefix("WARNING: ") for w in engine.warnings if OWN not in w]
     if warnings:
         text = "; ".join(warnings[:5])
-        findings.append(note("engine.warnings", f"the engine warns: {text}", host=host.name))
-    return findings
+        yield note("engine.warnings", f"the engine warns: {text}", host=host.name)
 
 
-def service_condition(facts: FleetFacts) -> list[Finding]:
-    return [
-        finding
-        for name, machine in facts.machines.items()
-        for service in machine.services
-        for finding in _service_condition(name, service)
-    ]
+def service_condition(facts: FleetFacts) -> Iterator[Finding]:
+    for name, machine in facts.machines.items():
+        for service in machine.services:
+            yield from _service_condition(name, service)
 
 
-def _service_condition(name: str, service: Service) -> list[Finding]:
-    findings = []
+def _service_condition(name: str, service: Service) -> Iterator[Finding]:
     if service.state == "failed":
         limit = service.result == "start-limit-hit"
-        findings.append(
-            warning(
-                "engine.start-limit" if limit else "engine.units",
-                f"{service.name} has failed: {one_line(service.result, 40)}",
-                matters="systemd refuses to start it again until it is reset, which a deployment does"
-                if limit
-                else "the engine may not start again",
-                fix=f"`systemctl reset-failed {service.name}`, and see `journalctl -u {service.name}`",
-                host=name,
-            )
+        yield warning(
+            "engine.start-limit" if limit else "engine.units",
+            f"{service.name} has failed: {one_line(service.result, 40)}",
+            matters="systemd refuses to start it again until it is reset, which a deployment does"
+            if limit
+            else "the engine may not start again",
+            fix=f"`systemctl reset-failed {service.name}`, and see `journalctl -u {service.name}`",
+            host=name,
         )
     if service.outdated:
-        findings.append(
-            warning(
-                "engine.reload",
-                f"the files of {service.name} have changed since systemd read them",
-                matters="a deployment would activate these changes, too",
-                fix=f"see `systemctl cat {service.name}`, then `systemctl daemon-reload`",
-                host=name,
-            )
+        yield warning(
+            "engine.reload",
+            f"the files of {service.name} have changed since systemd read them",
+            matters="a deployment would activate these changes, too",
+            fix=f"see `systemctl cat {service.name}`, then `systemctl daemon-reload`",
+            host=name,
         )
     if service.restarts >= OFTEN:
-        findings.append(
-            note(
-                "engine.restarts",
-                f"systemd has restarted {service.name} {service.restarts} times by itself",
-                matters="it keeps dying: see `journalctl -u docker`",
-                host=name,
-            )
+        yield note(
+            "engine.restarts",
+            f"systemd has restarted {service.name} {service.restarts} times by itself",
+            matters="it keeps dying: see `journalctl -u docker`",
+            host=name,
         )
-    return findings

@@ -37,7 +37,7 @@ def test_a_host_tells_its_interfaces_and_what_its_kernel_lacks():
     its = parent_facts.gather_parents(Host())
     assert its.lacks == dict.fromkeys(("ipvlan", "vlan"), "Error: Unknown device type.")
     assert its.interfaces["eth0"] == Parent("eth0", False, 9000, bridge="br0")
-    assert (its.interfaces["wlan0"].wireless, its.interfaces["eth1.5"].vlan) == (True, True)
+    assert its.interfaces["wlan0"].wireless
     assert its.machine == "vmware"
 
 

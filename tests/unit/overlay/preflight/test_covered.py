@@ -35,7 +35,7 @@ def test_an_ingress_on_the_hosts_own_network():
     assert found.seen == "the swarm's network ingress has 10.0.0.0/24, and eth0 of host1 is in 10.0.0.0/24"
     assert "docker network create -d overlay --ingress --subnet 10.240.0.0/24 ingress" in found.fix
     site.shared["ingress"] = ["overlay", "swarm", ["10.240.0.0/24"], {}, False]
-    assert by_overlays(site.facts()) == []
+    assert list(by_overlays(site.facts())) == []
 
 
 def test_an_overlay_of_somebody_else_on_the_hosts_own_network():

@@ -27,7 +27,7 @@ def found(*, machine=CLEAN, public=PUBLIC, advertise=True, count=3, **wanted):
         if advertise:
             inventory["hosts"][box.name]["advertise"] = "eth1"
     facts = Site.facts(site)
-    return ports(replace(facts, machines=dict.fromkeys(site.boxes, machine)))
+    return list(ports(replace(facts, machines=dict.fromkeys(site.boxes, machine))))
 
 
 def test_one_line_tells_the_fleet_and_the_rules_let_its_hosts_in():
@@ -74,9 +74,9 @@ def test_many_hosts_are_one_line():
 
 def test_beside_a_tunnel_that_runs_all_of_them_are_closed():
     site = Site(inventory_of(3, underlay="wireguard"))
-    assert ports(site.facts()) == [], "the deployment will close them"
+    assert list(ports(site.facts())) == [], "the deployment will close them"
     site.carry_out(plan_deployment(site.facts()))
-    assert ports(site.facts()) == []
+    assert list(ports(site.facts())) == []
     site.boxes["host2"].tunnel = replace(site.boxes["host2"].tunnel, closed=())
     (finding,) = ports(site.facts())
     assert finding.seen == "the overlay's ports are open outside of the tunnel on host2"

@@ -78,7 +78,7 @@ def test_the_port_of_a_tunnel_that_runs_is_its_own():
     facts = deployed(inventory_of(2, underlay="wireguard")).facts()
     taken = Taken(Port("udp", 51820), "10.0.0.11", "EADDRINUSE", "", 0)
     pairs = PairFacts(1500, {"host1": HostEnd("10.0.0.11", (taken,))})
-    assert tunnel.port(replace(facts, survey=Survey(ALL), pairs=pairs)) == []
+    assert list(tunnel.port(replace(facts, survey=Survey(ALL), pairs=pairs))) == []
 
 
 def test_an_endpoint_that_no_name_server_knows():

@@ -87,7 +87,7 @@ def test_a_new_tunnel_gets_the_mtu_of_the_narrowest_path():
     narrow = Bottleneck(1500, "host1", "host3")
     site = forwarded(mtu=9001, bottleneck=narrow)
     assert {box.tunnel.settings.mtu for box in site.boxes.values()} == {1420}
-    assert split_packets(replace(site.facts(), bottleneck=narrow)) == []
+    assert list(split_packets(replace(site.facts(), bottleneck=narrow))) == []
 
 
 def test_a_tunnel_that_is_too_wide_already_is_a_warning_and_stays_as_it_is():
@@ -105,7 +105,7 @@ def test_a_tunnel_that_is_too_wide_already_is_a_warning_and_stays_as_it_is():
 @pytest.mark.parametrize(("mtu", "fits"), [(1492, True), (1480, True), (1479, False)])
 def test_the_room_that_a_tunnel_leaves_for_ipv6_is_no_reason_to_warn(mtu, fits):
     facts = replace(forwarded().facts(), bottleneck=Bottleneck(mtu, "host1", "host3"))
-    assert (split_packets(facts) == []) == fits
+    assert (list(split_packets(facts)) == []) == fits
 
 
 def test_the_plan_says_which_tunnels_run_in_user_space():

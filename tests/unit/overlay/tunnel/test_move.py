@@ -113,8 +113,8 @@ def test_the_move_warns_of_split_packets_and_later_runs_only_note_them():
     assert (before.severity, after.severity) == (Severity.WARNING, Severity.NOTE)
     assert before.fix.endswith("`fab deploy-overlay --replace-network --mtu 1420`")
     assert after.fix.endswith(before.fix)
-    assert split_packets(moved(network={"mtu": 1420}).facts()) == []
-    assert split_packets(deployed(inventory_of(3, **TUNNEL)).facts()) == []
+    assert list(split_packets(moved(network={"mtu": 1420}).facts())) == []
+    assert list(split_packets(deployed(inventory_of(3, **TUNNEL)).facts())) == []
 
 
 def test_a_path_that_is_narrower_than_the_network_of_a_moved_overlay_stays_a_warning():

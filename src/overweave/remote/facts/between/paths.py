@@ -59,6 +59,12 @@ class Path:
     vxlan: Travel | None = None
     overhead: int = VXLAN_OVERHEAD
 
+    def passes(self, port: Port, vxlan: Port) -> bool | None:
+        """None if that was not measured."""
+        if port == vxlan:
+            return self.vxlan.arrived > 0 if self.vxlan else None
+        return self.ports[port] == "ok" if port in self.ports else None
+
 
 @dataclass(frozen=True)
 class HostEnd:
