@@ -25,10 +25,12 @@ def test_a_proof_changes_nothing_and_starts_nothing(deployed):
     assert GREEN in ran.out
     assert "proof 2 of 2" in ran.err
     assert "a probe container" not in ran.err
+    # A swarm's gossip is encrypted, and answers no ping.
+    gossip = set() if deployed.hosts[0].engine == CURRENT else {"udp-7946"}
     for pair in found["pairs"]:
         assert pair["checks"]["icmp"]["milliseconds"] > 0
         assert pair["checks"]["icmp"]["loss"] == 0
-        assert set(pair["underlay"]) == {"icmp", "mtu", "udp-4789", "tcp-7946", "udp-7946"}
+        assert set(pair["underlay"]) == {"icmp", "mtu", "udp-4789", "tcp-7946"} | gossip
         assert all(its["ok"] for its in pair["underlay"].values())
     assert changes(before, deployed.state()) == []
 

@@ -40,6 +40,13 @@ def test_what_would_not_be_encrypted_is_refused(swarm):
     assert ("the kernel can't encrypt packets (ESP)" in told) is (can == "no\n")
 
 
+def test_services_are_not_proven_without_a_swarm(swarm):
+    assert swarm.fab("prove-services").said == (
+        "overweave: services need a swarm, and these hosts are not in one\n"
+        "  -> run `fab backends` to see whether their engines can form one"
+    )
+
+
 @on_both
 def test_it_is_deployed_and_proven_and_no_engine_restarts(swarm):
     before = swarm.pids()
@@ -228,7 +235,3 @@ def test_it_is_taken_away_and_leaves_nothing_but_what_users_have_in_the_swarm(sw
     for host in reversed(swarm.hosts):
         swarm.do(host.name, "docker swarm leave --force && docker network rm docker_gwbridge")
     assert differences(swarm.pristine, swarm.state()) == []
-    assert swarm.fab("prove-services").said == (
-        "overweave: services need a swarm, and these hosts are not in one\n"
-        "  -> run `fab backends` to see whether their engines can form one"
-    )

@@ -7,7 +7,7 @@ import re
 
 import pytest
 from tests.lab.bed import NET
-from tests.lab.marks import on_both
+from tests.lab.marks import CURRENT, on_both
 
 pytestmark = pytest.mark.lab
 
@@ -39,7 +39,7 @@ def start(bed, host, name, network):
 def traced(bed, *words, status):
     """A trace that must end so, and its JSON."""
     ran = bed.fab("trace", *words, "--json", "-")
-    assert ran.status == status, ran
+    assert ran.status == status, ran.out + ran.err
     assert ran.said == "", ran
     found = json.loads(ran.out)
     assert (found["version"], found["kind"], found["ok"]) == (1, "trace", status == 0)
@@ -169,10 +169,12 @@ def test_each_fault_is_at_its_hop_and_its_remedy_mends_it(shop):
     assert found["arrives"]
     assert found["verdict"] == "the packet arrives, but a hop on its path is misconfigured"
     mended(found)
-    shop.do("host1", f"{gone}; {sandbox} ip neigh flush dev eth0")
-    assert traced(shop, "web", "db", status=0)["notes"] == [
-        f"host1 had no neighbour entry {address} until a packet asked for it: its engine looked it up"
-    ]
+    # A current engine looks nothing up.
+    if shop.hosts[0].engine != CURRENT:
+        shop.do("host1", f"{gone}; {sandbox} ip neigh flush dev eth0")
+        assert traced(shop, "web", "db", status=0)["notes"] == [
+            f"host1 had no neighbour entry {address} until a packet asked for it: its engine looked it up"
+        ]
 
     out = f"{spaces['host1']} ip link set {port} nomaster"
     seen = f"{port} is plugged into nothing, not into br0"
