@@ -583,7 +583,7 @@ class FakeStore:
         doing = f"removing the agent {node}"
         self._answer(doing)
         if node not in self._others:
-            raise StoreError(f"the store: {doing}: status 500: agent: No node found with name '{node}'")
+            raise StoreError(f"the store: {doing}: 500 agent: No node found with name '{node}'")
         self._others[node] = (*self._others[node][:3], 3)
         self._catalog.pop(node, None)
 
@@ -592,9 +592,7 @@ class FakeStore:
         self._answer(doing)
         name = next((n for n, its in self._others.items() if its[0] == id_ and its[2]), None)
         if name is None:
-            raise StoreError(
-                f'the store: {doing}: status 500: id "{id_}" was not found in the Raft configuration'
-            )
+            raise StoreError(f'the store: {doing}: 500 id "{id_}" was not found in the Raft configuration')
         self._others[name] = (*self._others[name][:2], False, self._others[name][3])
 
 

@@ -85,14 +85,10 @@ def test_the_gossip_takes_another_key(store):
 
 
 def test_an_agent_that_nobody_knows_can_not_be_taken_out(store):
-    with pytest.raises(
-        StoreError, match=r"removing the agent no/body: status 500: .*No node found.*'no/body'"
-    ):
+    with pytest.raises(StoreError, match=r"removing the agent no/body: 500 .*No node found.*'no/body'"):
         store.force_leave("no/body")
     id_ = "446c6b2c-1411-7730-aee9-f9d3dd1ef2f7"
-    with pytest.raises(
-        StoreError, match=rf"removing the server {id_} from raft: status 500: .*was not found"
-    ):
+    with pytest.raises(StoreError, match=rf"removing the server {id_} from raft: 500 .*was not found"):
         store.remove_server(id_)
     assert [peer.voter for peer in facts.peers(store)] == [True]
 

@@ -27,8 +27,11 @@ MOST = 12
 """Entries of the package's root: each is a subject that a user would name."""
 
 EDGE = {
-    "paramiko": ("remote/ssh/",),
+    "paramiko": ("remote/ssh/", "remote/clients/"),
     "docker": ("remote/clients/",),
+    "consul": ("remote/clients/",),
+    "requests": ("remote/clients/",),
+    "urllib3": ("remote/clients/",),
     "fabric": ("remote/ssh/", "cli/", "overlay/session"),
     "invoke": ("remote/ssh/", "cli/"),
     "yaml": ("inventory/",),

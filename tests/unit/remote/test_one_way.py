@@ -7,6 +7,7 @@ import socket
 import threading
 
 import pytest
+import requests
 
 from overweave.core.command import Secret
 from overweave.core.errors import OverweaveError
@@ -14,6 +15,7 @@ from overweave.core.model import Access, Host
 from overweave.remote.clients.consul import ConsulHttp
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.clients.etcd import EtcdHttp
+from overweave.remote.clients.http import NOWHERE, StreamAdapter, StreamSession
 
 ANSWERS = {"/version": b'{"ApiVersion": "1.41"}', "/v1/status/leader": b'"10.0.0.1:8300"'}
 ELSEWHERE = b"HTTP/1.1 302 Found\r\nLocation: %s\r\nContent-Length: 0\r\n\r\n"
@@ -53,7 +55,7 @@ def own(tmp_path, monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as server:
         server.setblocking(False)
         place = f"127.0.0.1:{server.getsockname()[1]}"
-        names = ("localhost", "127.0.0.1")
+        names = ("localhost", "127.0.0.1", NOWHERE)
         (tmp_path / ".netrc").write_text("".join(f"machine {it} login ops password secret\n" for it in names))
         (tmp_path / ".netrc").chmod(0o600)
         (tmp_path / "config.json").write_text(
@@ -114,3 +116,19 @@ def test_an_answer_can_not_send_a_call_elsewhere(own, call, scheme):
     with contextlib.suppress(OverweaveError):
         CALLS[call](Heard(place.encode()))
     nobody_came(own)
+
+
+@pytest.mark.parametrize("proxies", [{}, {"http": "http://127.0.0.1:1"}])
+def test_each_way_in_which_requests_asks_for_a_connection_ends_at_the_stream(proxies):
+    """`get_connection` is what versions before 2.32 call."""
+    adapter = StreamAdapter(Heard(), timeout=1)
+    request = requests.Request("GET", f"http://{NOWHERE}/").prepare()
+    assert adapter.get_connection_with_tls_context(request, True, proxies=proxies) is adapter.pool
+    with pytest.warns(DeprecationWarning, match="get_connection"):
+        assert adapter.get_connection(request.url, proxies) is adapter.pool
+
+
+def test_a_way_that_is_not_known_here_ends_the_call():
+    session = StreamSession(StreamAdapter(Heard(), timeout=1))
+    with pytest.raises(AttributeError):
+        _ = session.get_adapter("https://other/").poolmanager.connection_from_elsewhere

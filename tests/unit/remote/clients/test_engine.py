@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 import json
-import re
-import socket
-from base64 import urlsafe_b64decode
 
 import pytest
 from tests.hostile.test_answers import Server, reply
-from tests.unit.remote.test_one_way import Heard
 
 from overweave.core.errors import EngineError, UsageError
 from overweave.core.model import Access, Host
@@ -36,8 +32,8 @@ class Engine:
 @pytest.mark.parametrize(
     ("version", "asked"),
     [
-        ("1.24", ["DELETE /probe?v=1&force=1"]),
-        ("1.29", ["DELETE /probe?v=1&force=1"]),
+        ("1.24", ["DELETE /probe?v=True&link=False&force=True"]),
+        ("1.29", ["DELETE /probe?v=True&link=False&force=True"]),
         ("1.30", ["POST /probe/kill", "POST /probe/wait?condition=removed"]),
     ],
 )
@@ -76,28 +72,9 @@ def test_a_missing_program_for_credentials_is_named(docker_config):
 def test_settings_of_docker_that_make_no_sense_are_no_silence_of_an_engine(docker_config):
     docker_config.write_text('{"auths": {"reg.example.org": "secret"}}')
     with pytest.raises(UsageError, match="json: Invalid configuration for registry reg"):
-        EngineApi(Server(Engine()), HOST).pull_image("busybox:1.36")
+        EngineApi(Server(Engine()), HOST).info()
 
 
-def test_a_pull_has_the_login_for_its_registry_alone(docker_config):
-    docker_config.write_text('{"auths": {"reg.example.org": {"auth": "b3BzOnMzY3JldA=="}}}')
-    heard = Heard()
-    for image in ("reg.example.org/busybox:1.36", "busybox:1.36"):
-        with pytest.raises(EngineError, match="does not list the image"):
-            EngineApi(heard, HOST).pull_image(image)
-    (header,) = re.findall(r"X-Registry-Auth: (\S+)", "\n".join(heard.heads))
-    assert json.loads(urlsafe_b64decode(header))["password"] == "s3cret"
-
-
-def test_an_answer_that_breaks_off_is_no_answer():
-    ours, theirs = socket.socketpair()
-    with theirs:
-        theirs.sendall(reply(b"OK", "200 OK\r\nApi-Version: 1.51")[:-1])
-        theirs.shutdown(socket.SHUT_WR)
-        with pytest.raises(EngineError, match="the engine does not answer"):
-            EngineApi(lambda: ours, HOST).info()
-
-
-def test_an_engine_before_1_12_is_refused():
-    with pytest.raises(EngineError, match=r"API version 1\.20, and not 1\.24 or later"):
+def test_what_the_sdk_itself_refuses_is_told_in_its_words():
+    with pytest.raises(EngineError, match=r"API versions below 1\.24 are no longer supported"):
         EngineApi(Server(Engine("1.20")), HOST).info()

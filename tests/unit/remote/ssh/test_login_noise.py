@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from overweave.core.errors import ConnectionProblem
+from overweave.remote.clients.http import Bounded
 from overweave.remote.ssh.login_noise import NOISE_LIMIT, AfterMark, before_mark, make_mark
 
 
@@ -73,3 +74,10 @@ def test_it_is_not_at_its_end_while_something_of_it_is_left():
     assert not stream.eof_received
     assert stream.recv(9) == b"bc"
     assert stream.eof_received
+
+
+def test_http_clients_read_it_as_a_file():
+    stream = AfterMark(Channel(b"noise\nm\nHTTP/1.1 200 OK\r\nrest"), "m", odd)
+    with Bounded(stream).makefile("rb") as file:
+        assert file.readline() == b"HTTP/1.1 200 OK\r\n"
+        assert file.read() == b"rest"
