@@ -40,7 +40,7 @@ def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, s
     if name := next((n for n, engine in engines.items() if engine.member.there), ""):
         return SWARM, f"{name} is in a swarm already"
     if name := next((n for n, e in engines.items() if not e.running and hosts[n].before), ""):
-        # It has the note of a deployment, but no cluster flags.
+        # It has the record of a deployment, but no cluster flags.
         return SWARM, f"{name}, whose engine is down, was deployed in a swarm"
     if fleet.store.external:
         return CONSUL, "the inventory names a store"

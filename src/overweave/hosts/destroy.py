@@ -1,4 +1,4 @@
-"""`fab destroy-overlay`: remove everything that a deployment made."""
+"""`fab destroy-overlay`: remove everything that a deployment made, also if some hosts are dead."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ from overweave.remote.steps import Plan, some
 from .membership import make_forget
 
 ON_ITS_OWN = f"rm {DROP_IN_FOLDER}/*-overweave.conf; systemctl daemon-reload; systemctl restart docker"
-"""The command that lets an engine go on without a store that does not answer (measured with 20.10.5)."""
+"""The command that lets an engine continue without a store that does not answer (measured with 20.10.5)."""
 
 
 def gather_overlay(session: Session) -> FleetFacts:
-    """As `gather_facts`. The error about engines that hang says how to let them go on without their store."""
+    """As `gather_facts`. The error about an engine that hangs says how it can continue without its store."""
     try:
         return gather_facts(session)
     except OverweaveError as e:
@@ -49,7 +49,7 @@ def gather_overlay(session: Session) -> FleetFacts:
             )
             if waits.ok:
                 error.hint = (
-                    "it waits for its store: start that, or let the engine go on without it: "
+                    "it waits for its store: start that, or let the engine continue without it: "
                     f"`{ON_ITS_OWN}` there. Then run `fab destroy-overlay` again"
                 )
         if silent and isinstance(e, FleetError):
@@ -121,7 +121,7 @@ def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFac
 
 
 def tear_down(session: Session, plan: Plan, make: Callable[[Session, FleetFacts], Plan]) -> None:
-    """Carry out a teardown, and plan again until nothing is left: a stopped engine has to start first."""
+    """Apply a teardown, and plan again until nothing is left: a stopped engine has to start first."""
     backend_of(session.fleet).removal.begin_destroy(session)
     converge(plan, lambda one: apply(one, world(session)), lambda: make(session, gather_overlay(session)))
 

@@ -251,7 +251,7 @@ def _needs_ipv4(facts: FleetFacts) -> Refused | None:
     hosts = [(host, facts.hosts[host.name].interfaces, "") for host in fleet.hosts]
     if ipv6 and any(is_ipv6(facts.hosts[name].advertised) for name in fleet.names):
         return Refused(
-            "the swarm knows its nodes by IPv6, and the encrypted tunnel carries only IPv4",
+            "the swarm knows its nodes by IPv6, and the encrypted tunnel supports only IPv4",
             hint="leave the tunnel out; the engines encrypt the overlay themselves with "
             "`network: {options: {encrypted: ''}}` in the inventory",
         )

@@ -75,7 +75,7 @@ class Removal(ABC):
         return []
 
     def begin_destroy(self, session: Session) -> None:
-        """Called once before a teardown is carried out."""
+        """Called once before a teardown is applied."""
         forget_proof(session)
 
     def absent(self, facts: FleetFacts) -> dict[str, int]:

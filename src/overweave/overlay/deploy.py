@@ -65,7 +65,7 @@ def deploy(
 
     from .changes import bring_back_anchors, proven, world
 
-    def carry_out(plan: Plan) -> None:
+    def apply_plan(plan: Plan) -> None:
         before(plan)
         try:
             applied = apply(plan, world(session))
@@ -82,7 +82,7 @@ def deploy(
         # Without the survey, the next plan would guess at endpoints that the first one has measured.
         return make(replace(facts, survey=surveyed.survey, bottleneck=surveyed.bottleneck))
 
-    converge(plan, carry_out, plan_again)
+    converge(plan, apply_plan, plan_again)
     return Deployment(plan, done, proven(session, facts), facts)
 
 

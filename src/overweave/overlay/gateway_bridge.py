@@ -124,7 +124,7 @@ def make_bridge_first(plan: Plan, facts: FleetFacts, joining: Collection[str] = 
         replace(stage, steps=tuple(_create_after_record(stage.steps, create))) for stage in plan.stages
     )
     # What is left are hosts whose plan has no such record.
-    first = Stage("way out of containers", tuple(create.values()))
+    first = Stage("gateway bridge", tuple(create.values()))
     return Plan((*([first] if first.steps else []), *stages))
 
 

@@ -9,9 +9,6 @@ from overweave.remote.steps import Plan, RemoveNetwork, some
 
 from .backend import backend_of
 
-TASK = "com.docker.swarm.task.id"
-"""Label of the containers of services."""
-
 
 def in_use(facts: FleetFacts, plan: Plan) -> list[Refused]:
     """As `refusals`, if the plan removes the network, or what it needs. An engine would refuse the first too,

@@ -1,4 +1,4 @@
-"""The tasks of a service on the hosts: their containers, and the port at which to knock."""
+"""The tasks of a service on the hosts: their containers, and the port to probe."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from .knocks import Spot
 from .session import Session
 
 DISCARD = 9
-"""For a service that listens nowhere. A refusal by the task's kernel proves the way there and back, too."""
+"""For a service that listens nowhere. A refusal by the task's kernel also proves both directions."""
 _LISTENING = 'grep -h " 0A " "/proc/$1/net/tcp" "/proc/$1/net/tcp6" | head -n 1000'
 
 
@@ -49,16 +49,16 @@ def find_tasks(session: Session, service: Service, hosts: Mapping[str, str]) -> 
     def container(host: str, task: Task) -> ContainerFact | None:
         return unless_gone(containers.inspect, session.hosts[host].engine, host, task.container)
 
-    def look(node: str) -> list[tuple[str, ContainerFact, frozenset[int]]]:
+    def inspect(node: str) -> list[tuple[str, ContainerFact, frozenset[int]]]:
         host = hosts[node]
         here = [(t, c) for t in service.running if t.node == node and (c := container(host, t)) and c.pid]
         queries = [query_script(_LISTENING, str(c.pid)) for _, c in here]
         tables = session.hosts[host].ask(*queries) if here else ()
         return [(t.name, c, parse_listening(r.stdout)) for (t, c), r in zip(here, tables, strict=True)]
 
-    rows = [row for its in each(hosts, look, cancel=session.cancel).all().values() for row in its]
-    ports = frozenset.intersection(*(its for _, _, its in rows)) if rows else frozenset()
-    return Placed(service, {name: its for name, its, _ in rows}, ports)
+    found = [task for its in each(hosts, inspect, cancel=session.cancel).all().values() for task in its]
+    ports = frozenset.intersection(*(its for _, _, its in found)) if found else frozenset()
+    return Placed(service, {name: its for name, its, _ in found}, ports)
 
 
 def parse_listening(table: str) -> frozenset[int]:

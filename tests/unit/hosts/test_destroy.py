@@ -30,7 +30,7 @@ def test_engines_that_wait_for_their_store_can_go_on_without_it():
     with pytest.raises(FleetError) as caught:
         gather_overlay(session)
     advice = (
-        "it waits for its store: start that, or let the engine go on without it: "
+        "it waits for its store: start that, or let the engine continue without it: "
         f"`{ON_ITS_OWN}` there. Then run `fab destroy-overlay` again"
     )
     assert str(caught.value).splitlines() == [

@@ -11,11 +11,10 @@ from overweave.overlay import address_unit, boot_unit
 from overweave.overlay.images import forget_deployment
 from overweave.overlay.leaving import WHY, engine_down, on_overlays, users_on_overlays
 from overweave.overlay.network import remove_gateway_bridge
-from overweave.overlay.occupied import TASK
 from overweave.overlay.phases import make_plan_of
 from overweave.overlay.proof.noted import NOTES
 from overweave.remote.facts.attachments import Attachment
-from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.engine import SWARMS, Engine
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts
@@ -139,12 +138,12 @@ class LeavingNode:
     @property
     def tasks(self) -> list[str]:
         """Running containers of services."""
-        return [c.name for c in self.engine.containers if TASK in c.labels and c.running]
+        return [c.name for c in self.engine.containers if SWARMS in c.labels and c.running]
 
     @cached_property
     def users(self) -> list[Attachment]:
         """The users' containers on overlays, without those of services."""
-        of_services = {c.name for c in self.engine.containers if TASK in c.labels}
+        of_services = {c.name for c in self.engine.containers if SWARMS in c.labels}
         attachments = users_on_overlays(self.live, self.name) if self.engine.member.there else ()
         return [a for a in attachments if a.container not in of_services]
 

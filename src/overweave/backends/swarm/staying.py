@@ -6,8 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from overweave.core.errors import Refused
 from overweave.core.model import PROBE_LABEL, SPEC_LABEL, Fleet
-from overweave.overlay.occupied import TASK
-from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.engine import SWARMS, Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.contents import Contents
@@ -136,7 +135,7 @@ def _containers_in_swarm(host: HostFacts) -> list[str]:
         c.name
         for c in engine.containers
         if not {PROBE_LABEL, SPEC_LABEL} & c.labels.keys()
-        and (c.running if TASK in c.labels else networks.intersection(c.networks))
+        and (c.running if SWARMS in c.labels else networks.intersection(c.networks))
     ]
 
 

@@ -40,7 +40,7 @@ def plan_stop(site: Site, name: str, backend: str, also: Iterable[Step] = ()) ->
 
 def plan_reconnections(site: Site, name: str, *, to_store: bool) -> list[RewireContainer]:
     """Steps that move a host's containers to the networks of the store, or of the swarm."""
-    before = site.notes[name].containers
+    before = site.records[name].containers
     steps = []
     for container, now in sorted(site.state[name].containers.items()):
         recorded = before[container].seats if container in before else {}
@@ -77,7 +77,7 @@ def plan_connections(
     Containers with a fixed address start first, while it is still free; those that use another container's
     network start after it. ``stopped``: earlier steps have stopped them all."""
     yield Stage("networks of containers", tuple(reconnections))
-    before, now = site.notes[name].containers, site.state[name].containers
+    before, now = site.records[name].containers, site.state[name].containers
     reconnected = {step.container for step in reconnections}
     starting = [
         container

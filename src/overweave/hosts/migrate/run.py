@@ -117,7 +117,7 @@ def make_finish(session: Session) -> Plan:
     if left:
         raise Refused(
             f"these hosts have not moved yet: {', '.join(left)}",
-            hint="run `fab migrate --to swarm` to go on, or `fab migrate --to consul` to go back",
+            hint="run `fab migrate --to swarm` to continue, or `fab migrate --to consul` to roll back",
         )
     refuse(refusals([] if site.fleet.store.external else store.others(site.facts, site.nodes)))
     return finish(site)

@@ -58,7 +58,7 @@ def to_store(site: Site) -> tuple[Turn, ...]:
         stops = site.stops(name) if move.restarts else ()
         proves = tuple(sorted(back)) if len(back) > 1 else ()
         turns.append(Turn(name, make_plan_of(phases, move), stops, proves))
-    turns.append(Turn("", make_plan(site.remove_notes("the host is as it was before"))))
+    turns.append(Turn("", make_plan(site.remove_records("the host is as it was before"))))
     return tuple(turn for turn in turns if turn.plan)
 
 
@@ -75,7 +75,7 @@ class MoveBack:
         """Whether the engine restarts, and all containers of the host stop. An interrupted run may have
         removed the flags from the unit while the engine still uses them."""
         host = self.site.host(self.name)
-        return not (host.uses_store and host.drop_in == self.site.notes[self.name].drop_in)
+        return not (host.uses_store and host.drop_in == self.site.records[self.name].drop_in)
 
     @property
     def manager(self) -> str:
@@ -121,7 +121,7 @@ def restart_engine_with_store(move: MoveBack) -> Stage:
 
 
 def _restart(site: Site, name: str) -> Iterator[Step]:
-    host, text = site.host(name), site.notes[name].drop_in
+    host, text = site.host(name), site.records[name].drop_in
     assert isinstance(host.unit, Unit)
     if host.unit.drop_in != text:
         yield drop_in.write(host, host.unit, "the engine needs the cluster flags", text)

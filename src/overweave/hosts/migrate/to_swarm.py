@@ -39,7 +39,7 @@ from .turn import Site, Turn
 
 HOLD = "overweave-hold"
 WHY = "the host moves to the swarm"
-NOTE = "an engine without its store forgets its networks, and a rollback needs them"
+RECORDED = "an engine without its store forgets its networks, and a rollback needs them"
 
 
 def to_swarm(site: Site, *, pool: str = "") -> tuple[Turn, ...]:
@@ -57,7 +57,7 @@ def to_swarm(site: Site, *, pool: str = "") -> tuple[Turn, ...]:
         reconnect_containers,
         run_anchor,
     )
-    turns = [Turn("", make_plan(write_notes(site)))]
+    turns = [Turn("", make_plan(write_records(site)))]
     for position, name in enumerate(site.order):
         move = Move(site, name, site.order[:position], pool)
         stops = site.stops(name) if move.restarts else ()
@@ -94,11 +94,12 @@ class Move:
         return plan_reconnections(self.site, self.name, to_store=False)
 
 
-def write_notes(site: Site) -> Stage:
+def write_records(site: Site) -> Stage:
     """Record on each host how its containers and networks are now."""
     hosts = (name for name in site.fleet.names if site.state[name].note is None)
     return Stage(
-        "notes", tuple(WriteSecret(name, NOTE, MOVE, Secret(site.notes[name].text())) for name in hosts)
+        "migration records",
+        tuple(WriteSecret(name, RECORDED, MOVE, Secret(site.records[name].text())) for name in hosts),
     )
 
 
@@ -270,5 +271,5 @@ def finish(site: Site) -> Plan:
     return make_plan(
         Stage("addresses", tuple(RemoveContainer(site.order[0], why, one) for one in address_holders(site))),
         Stage("the store", tuple(steps)),
-        site.remove_notes("without the store there is no rollback"),
+        site.remove_records("without the store there is no rollback"),
     )

@@ -54,13 +54,13 @@ class Site:
         return any(host.note for host in self.state.values())
 
     @cached_property
-    def notes(self) -> Mapping[str, MoveNote]:
+    def records(self) -> Mapping[str, MoveNote]:
         """How each host was before the migration, as recorded on it or still to be recorded."""
-        return {name: self._note(name) for name in self.fleet.names}
+        return {name: self._record(name) for name in self.fleet.names}
 
     @property
     def networks(self) -> Mapping[str, Overlay]:
-        return next(iter(self.notes.values())).networks
+        return next(iter(self.records.values())).networks
 
     @cached_property
     def order(self) -> tuple[str, ...]:
@@ -77,7 +77,7 @@ class Site:
 
     @property
     def managers(self) -> tuple[str, ...]:
-        return next(iter(self.notes.values())).managers
+        return next(iter(self.records.values())).managers
 
     def host(self, name: str) -> HostFacts:
         return self.facts.hosts[name]
@@ -94,14 +94,14 @@ class Site:
         """The users' containers that stop when the host's engine restarts."""
         return users_containers(self.host(name).engine)
 
-    def remove_notes(self, why: str) -> Stage:
+    def remove_records(self, why: str) -> Stage:
         hosts = (name for name in self.fleet.names if self.state[name].note)
-        return Stage("notes", tuple(RemoveFile(name, why, MOVE) for name in hosts))
+        return Stage("migration records", tuple(RemoveFile(name, why, MOVE) for name in hosts))
 
-    def _note(self, name: str) -> MoveNote:
-        move_note = self.state[name].note
-        if move_note is not None:
-            return move_note
+    def _record(self, name: str) -> MoveNote:
+        recorded = self.state[name].note
+        if recorded is not None:
+            return recorded
         known = next((host.note for host in self.state.values() if host.note), None)
         networks = {overlay.name: overlay for host in self.state.values() for overlay in host.networks}
         wanted = with_backend(replace(self.fleet, backend=SWARM), self.facts.hosts)

@@ -59,4 +59,4 @@ def test_old_engines_and_mixed_families_are_refused(how, expected):
 def test_the_tunnel_is_refused():
     facts = swarm()
     _, (refusal,) = underlay_addresses(replace(facts, fleet=replace(facts.fleet, tunnel=Tunnel())))
-    assert refusal.message.endswith("the encrypted tunnel carries only IPv4")
+    assert refusal.message.endswith("the encrypted tunnel supports only IPv4")
