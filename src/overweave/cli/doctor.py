@@ -117,7 +117,7 @@ def _show_repair(run: Run, gone: frozenset[str]) -> None:
     if left:
         errors = counted(len(left), "error")
         parts.append(Text(f"`fab repair` can't fix {errors}: see `fix:` above", style="bold red"))
-    run.show(Group(*parts), data.plan(plan) | {"findings": data.checkup(checkup)["findings"]})
+    run.show(Group(*parts), data.plan(plan, findings=checkup.faults))
     exit_unless(not left)
 
 

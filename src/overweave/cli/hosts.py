@@ -10,7 +10,6 @@ from rich.text import Text
 
 from overweave.backends.swarm.managers import promoted
 from overweave.cli.report import data, text
-from overweave.cli.report.hosts import change
 from overweave.core.errors import UsageError
 from overweave.core.model import Fleet, Host
 from overweave.core.wording import comma_list
@@ -221,7 +220,7 @@ def _to_remove(file: Path | None, known: Host | None) -> str:
 
 
 def _conclude(run: Run, kind: str, names: tuple[str, ...], result: Change, done: str) -> None:
-    values = change(kind, names, result.address, result.plan, result.matrix, run.progress.seconds)
+    values = data.hosts_changed(kind, names, result.address, result.plan, result.matrix, run.progress.seconds)
     proof = [] if result.matrix is None else [text.proof(result.matrix)]
     run.show(Group(*proof, Text(done)), values)
     if result.matrix is not None:

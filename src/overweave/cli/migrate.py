@@ -7,7 +7,7 @@ from typing import Any
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from overweave.cli.report import migrate_data, migrate_text, text
+from overweave.cli.report import migration, text
 from overweave.core.errors import UsageError
 from overweave.core.model import CONSUL, SWARM
 from overweave.hosts.migrate.run import carry_out, finish_migration, make_finish, make_migration
@@ -65,24 +65,24 @@ def migrate(c: FleetContext, to: str = "", finish: bool = False, options: Option
 
 def _move(run: Run, to: str) -> None:
     """Show the turns, ask, and apply them. Raises `Exit` if a proof is red."""
-    migration = make_migration(run.session, to)
-    shown = migrate_text.turns(migration.findings, migration.turns, run.session.fleet.names)
+    moves = make_migration(run.session, to)
+    shown = migration.turns(moves.findings, moves.turns, run.session.fleet.names)
     if run.options.dry_run:
-        run.show(shown, migrate_data.planned(to, migration.findings, migration.turns))
+        run.show(shown, migration.planned(to, moves.findings, moves.turns))
         return
-    stops = ", ".join(f"{name} on {turn.host}" for turn in migration.turns for name in turn.stops)
+    stops = ", ".join(f"{name} on {turn.host}" for turn in moves.turns for name in turn.stops)
     run.ask(shown, stops and f"These containers stop, when their host's turn comes: {stops}.")
-    hosts = [turn.host for turn in migration.turns if turn.host]
+    hosts = [turn.host for turn in moves.turns if turn.host]
 
     def before(turn: Turn) -> None:
         if turn.host in hosts:
             run.progress(turn.host, f"moving this host: {hosts.index(turn.host) + 1} of {len(hosts)}")
 
-    matrix = carry_out(run.session, migration, before)
+    matrix = carry_out(run.session, moves, before)
     parts: list[RenderableType] = [text.proof(matrix)] if matrix else []
-    if migration.turns:
+    if moves.turns:
         parts.append(Text(DONE[to]))
-    run.show(Group(*parts), migrate_data.moved(to, migration.turns, matrix, run.progress.seconds))
+    run.show(Group(*parts), migration.moved(to, moves.turns, matrix, run.progress.seconds))
     if matrix is not None:
         end_with(matrix, run.progress)
 
@@ -91,9 +91,9 @@ def _remove_store(run: Run) -> None:
     """Show the plan, ask, and remove the store. Raises `Exit` if the proof is red."""
     plan = make_finish(run.session)
     question = "This removes the store with all its data. The fleet can't go back to it."
-    if run.approves(plan, question, run.text_of(plan), migrate_data.ended(plan, None, run.progress.seconds)):
+    if run.approves(plan, question, run.text_of(plan), migration.ended(plan, None, run.progress.seconds)):
         matrix = finish_migration(run.session, plan)
-        values = migrate_data.ended(plan, matrix, run.progress.seconds)
+        values = migration.ended(plan, matrix, run.progress.seconds)
         run.show(Group(text.proof(matrix), Text(ENDED)), values)
         end_with(matrix, run.progress)
 

@@ -35,26 +35,26 @@ def apply_networks(c: FleetContext, options: Options = CHANGING, replace: bool =
     Example: fab apply-networks --inventory fleet.yml
     """
     # Imported late: each of the two tasks would wait for the modules of the other.
-    from overweave.cli.report import declared_networks_data, declared_networks_text
+    from overweave.cli.report import declared_networks
     from overweave.networks.declared.run import apply_networks, decide, gather
 
     with start(c, options) as run:
         names = run.session.fleet.names
         if options.dry_run:
             decided, _ = decide(run.session, gather(run.session), replaces=replace)
-            run.show(declared_networks_text.decided(decided, names), declared_networks_data.decided(decided))
+            run.show(declared_networks.differences(decided, names), declared_networks.decided(decided))
             return
 
         def ask(decided: Reconciliation) -> None:
-            nothing = Group(*declared_networks_text.waiting(decided), NOTHING)
+            nothing = Group(*declared_networks.waiting(decided), NOTHING)
             run.ask(
-                declared_networks_text.decided(decided, names) if decided.plan else nothing, _losses(decided)
+                declared_networks.differences(decided, names) if decided.plan else nothing, _losses(decided)
             )
 
         outcome = apply_networks(run.session, replaces=replace, before=ask)
         for matrix in outcome.proofs.values():
             run.print(text.proof(matrix))
-        output_files.write_json(declared_networks_data.applied(outcome.first, outcome.proofs), options.json)
+        output_files.write_json(declared_networks.applied(outcome.first, outcome.proofs), options.json)
         if not outcome.green:
             run.progress("", "NOT proven")
         elif not outcome.proofs:

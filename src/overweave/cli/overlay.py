@@ -9,6 +9,7 @@ from typing import Any
 from invoke.exceptions import Exit
 
 from overweave.cli.report import data, not_asked, text
+from overweave.cli.report.serialise import report
 from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Batch
 from overweave.core.not_asked import NotAsked, were_not_asked
@@ -75,7 +76,7 @@ def deploy_overlay(
             matrix = proven(session, deployed.facts)
         if matrix is None:
             note = "nothing to do: everything is as wanted, and proven since the engines last started"
-            files.show_no_proof(note, {"version": data.VERSION, "kind": "deployment", "changed": False})
+            files.show_no_proof(note, report("deployment", changed=False))
             return
         conclude_change(run, deployed.plan, matrix)
         name = session.fleet.network.name
@@ -90,7 +91,7 @@ def show_deployment(run: Run, batch: Batch, then: Plan | None = None) -> None:
         output_files.write_json(data.preflight(checked), run.options.json)
     plan = deploy.make_deployment(run.session, facts, replace_network=replaces, batch=batch, checked=checked)
     plan = Plan(plan.stages + then.stages) if then else plan
-    run.show(run.text_of(plan), data.plan(plan) | {"findings": data.preflight(checked)["findings"]})
+    run.show(run.text_of(plan), data.plan(plan, findings=checked.findings))
 
 
 def conclude_change(run: Run, plan: Plan, matrix: Matrix) -> None:

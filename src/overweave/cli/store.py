@@ -165,17 +165,6 @@ def store_restore(c: FleetContext, file: str, options: Options = CHANGING, force
         seconds = run.progress.seconds
         restored = store_text.restored(result.before, seconds)
         report = Group(text.checkup(result.repair.after), text.proof(result.matrix), restored)
-        repair = result.repair
-        values = store_data.restored(
-            backup.about,
-            file,
-            None if result.before is None else str(result.before),
-            result.plan,
-            data.repair(repair.before, repair.plan, repair.done, repair.after, repair.after.seconds),
-            result.matrix,
-            healthy=result.whole,
-            seconds=seconds,
-        )
-        run.show(report, values)
+        run.show(report, store_data.restored(backup.about, file, result, seconds))
         run.progress("", "restored, and proven" if result.whole else "restored, but something is still wrong")
         exit_unless(result.whole)

@@ -178,7 +178,7 @@ def _change_servers(
     """Show the plan, ask, apply it, and show the store. ``keep`` stores a backup before anything changes."""
     plan = run.text_of(planned.plan, planned.findings)
     needs = [Text(planned.needs, style="yellow")] if planned.needs else []
-    values = partial(store_data.changed, run.options.task, planned.findings, planned.plan, planned.needs)
+    values = partial(store_data.changed, run.options.task, planned)
     if run.options.dry_run or not planned.plan:
         run.show(Group(plan, *needs), values())
         return

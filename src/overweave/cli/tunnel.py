@@ -49,7 +49,7 @@ def leave_tunnel(c: FleetContext, options: Options = CHANGING_NETWORK, batch: st
         plan, first = make_plan(session, facts, batches), describe_new_addresses(facts)
         shown = Group(*([first] if first else []), run.text_of(plan))
         question = f"{first} Afterwards, the overlay is in clear, and its ports are open.".strip()
-        if run.approves(plan, question, shown, data.plan(plan) | {"new_addresses": known_inside(facts)}):
+        if run.approves(plan, question, shown, data.plan(plan, new_addresses=known_inside(facts))):
             before = asking(session, yes=options.yes, stderr=run.files.on_stdout)
             plan, matrix = move_out(session, facts, batches, before)
             conclude(matrix, run.files, run.progress, changed=True, plan=data.plan(plan)["stages"])

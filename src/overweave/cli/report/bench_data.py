@@ -1,103 +1,84 @@
-"""A benchmark as JSON."""
+"""A benchmark for ``--json``."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import asdict
-from typing import Any
+from collections.abc import Callable, Sequence
 
-from overweave.overlay.bench.figures import MANY, MEASURES, ONE, PLANES, REQUESTS, Benchmark, Plane
-from overweave.overlay.bench.trials import Trial
+from overweave.overlay.bench.figures import (
+    MANY,
+    MEASURES,
+    ONE,
+    PLANES,
+    REQUESTS,
+    Benchmark,
+    Flow,
+    Plane,
+    Trips,
+)
+from overweave.overlay.bench.trials import Comparison, Trial
 
-from .data import VERSION
-
-
-def benchmark(result: Benchmark) -> dict[str, Any]:
-    """``ratio`` is the overlay's figure divided by the underlay's, null if one was not measured."""
-    return {
-        "version": VERSION,
-        "kind": "benchmark",
-        "network": result.network,
-        "hosts": list(result.hosts),
-        "seconds": round(result.took, 3),
-        "seconds_each": result.seconds,
-        "streams": result.streams,
-        "pairs": [
-            {
-                "from": pair.source,
-                "to": pair.target,
-                **{name: _plane(pair.planes[name]) for name in PLANES},
-                "ratio": {name: _rounded(pair.ratio(name)) for name in RATIOS},
-            }
-            for pair in result.pairs
-        ],
-        "median_ratio": {name: _rounded(result.median_ratio(name)) for name in RATIOS},
-        "not_measured": [{"from": source, "to": target} for source, target in result.left_out],
-        "devices": {host: asdict(device) for host, device in result.devices.items()},
-        "limits": [
-            {"kind": limit.kind, "hosts": list(limit.hosts), "told": limit.text} for limit in result.limits
-        ],
-        "advice": [{"hosts": list(one.hosts), "told": one.text} for one in result.advice],
-    }
-
-
-def tuning(before: Benchmark, trials: Sequence[Trial], after: Benchmark) -> dict[str, Any]:
-    return benchmark(after) | {"before": benchmark(before), "trials": [_trial(trial) for trial in trials]}
-
-
-def _trial(trial: Trial) -> dict[str, Any]:
-    return {
-        "setting": trial.kind,
-        "commands": dict(trial.commands),
-        "kept": list(trial.kept),
-        "error": trial.error or None,
-        "comparisons": [
-            {
-                "from": one.pair[0],
-                "to": one.pair[1],
-                "figure": one.figure,
-                "without": [round(value) for value in one.off],
-                "with": [round(value) for value in one.on],
-                "helps": one.helps,
-                "harms": one.harms,
-            }
-            for one in trial.comparisons
-        ],
-    }
-
+from .serialise import Data, keys, plain, report
 
 RATIOS = (ONE, MANY, REQUESTS, *(f"{name} {part}" for name in MEASURES[2:] for part in ("p50", "p99")))
 
 
-def _plane(plane: Plane) -> dict[str, Any]:
-    return {
-        **{
-            name: {
-                "bits_per_second": round(flow.bits_per_second),
-                "busy": {
-                    host: {"all": round(busy.all, 3), "busiest": round(busy.busiest, 3), "cores": busy.cores}
-                    for host, busy in flow.busy.items()
-                },
-            }
-            for name, flow in plane.flows.items()
-        },
-        **{
-            name: {
-                "per_second": round(trips.per_second, 1),
-                "count": trips.count,
-                "lost": trips.lost,
-                "milliseconds": {
-                    "p50": trips.p50,
-                    "p90": trips.p90,
-                    "p99": trips.p99,
-                    "max": trips.longest,
-                },
-            }
-            for name, trips in plane.trips.items()
-        },
-        "missing": dict(plane.missing),
+def benchmark(result: Benchmark) -> Data:
+    pairs = [
+        keys(pair, "from to", **{name: pair.planes[name] for name in PLANES}, ratio=_ratios(pair.ratio))
+        for pair in result.pairs
+    ]
+    return report(
+        "benchmark",
+        result,
+        "network hosts seconds seconds_each streams pairs median_ratio not_measured devices",
+        seconds=result.took,
+        seconds_each=result.seconds,
+        pairs=pairs,
+        median_ratio=_ratios(result.median_ratio),
+        not_measured=[{"from": source, "to": target} for source, target in result.left_out],
+        limits=[keys(limit, "kind hosts", told=limit.text) for limit in result.limits],
+        advice=[keys(advice, "hosts", told=advice.text) for advice in result.advice],
+    )
+
+
+def tuning(before: Benchmark, trials: Sequence[Trial], after: Benchmark) -> Data:
+    return benchmark(after) | {"before": benchmark(before), "trials": plain(trials)}
+
+
+def _ratios(ratio_of: Callable[[str], float | None]) -> Data:
+    """The overlay's figures divided by the underlay's, null if one was not measured."""
+    return {name: None if (ratio := ratio_of(name)) is None else round(ratio, 3) for name in RATIOS}
+
+
+@plain.register
+def _trial(trial: Trial) -> Data:
+    return keys(
+        trial, "setting commands kept error comparisons", setting=trial.kind, error=trial.error or None
+    )
+
+
+@plain.register
+def _comparison(one: Comparison) -> Data:
+    source, target = one.pair
+    figures = {"without": [*map(round, one.off)], "with": [*map(round, one.on)]}
+    return {"from": source, "to": target, "figure": one.figure, **figures, **keys(one, "helps harms")}
+
+
+@plain.register
+def _plane(plane: Plane) -> Data:
+    return keys(plane, **plane.flows, **plane.trips, missing=plane.missing)
+
+
+@plain.register
+def _flow(flow: Flow) -> Data:
+    busy = {
+        host: {"all": round(cpu.all, 3), "busiest": round(cpu.busiest, 3), "cores": cpu.cores}
+        for host, cpu in flow.busy.items()
     }
+    return {"bits_per_second": round(flow.bits_per_second), "busy": busy}
 
 
-def _rounded(value: float | None) -> float | None:
-    return None if value is None else round(value, 3)
+@plain.register
+def _trips(trips: Trips) -> Data:
+    times = keys(trips, "p50 p90 p99", max=trips.longest)
+    return keys(trips, "per_second count lost", per_second=round(trips.per_second, 1), milliseconds=times)

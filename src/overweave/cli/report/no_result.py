@@ -18,6 +18,7 @@ from overweave.overlay.proof.matrix import Matrix
 
 from . import data, junit, not_asked, prometheus, svg
 from .html import page_file
+from .serialise import report
 
 PROVING = ("validate-overlay", "deploy-overlay")
 """Tasks whose JSON has the schema of a proof."""
@@ -58,7 +59,7 @@ def as_data(result: NoResult) -> dict[str, Any]:
     if result.task in PROVING and not result.dry_run:
         return data.matrix(result.proof) | why
     verdicts = dict.fromkeys(VERDICTS if result.exit_code and not result.dry_run else (), False)
-    return {"version": data.VERSION, "kind": "no-result", **verdicts, **why}
+    return report("no-result", **verdicts, **why)
 
 
 def _metrics(result: NoResult) -> str:

@@ -1,80 +1,52 @@
-"""A proof of services as plain dictionaries, for ``--json``."""
+"""A proof of services for ``--json``."""
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Mapping
 
 from overweave.backends.swarm.services.matrix import KINDS, ServiceProof
 from overweave.backends.swarm.services.results import ExistingProof, Proven
 from overweave.overlay.knock_verdicts import NotChecked
 from overweave.overlay.proof.matrix import Verdict
 
-from .data import VERSION
+from .serialise import Data, keys, report
 
 
-def services(result: ServiceProof) -> dict[str, Any]:
-    """``checks`` says for each host and way whether it works, and what was seen; null if it was not
+def services(result: ServiceProof) -> Data:
+    """``checks`` says for each host and path whether it works, and what was seen; null if it was not
     tested."""
-    return {
-        "version": VERSION,
-        "kind": "services",
-        "network": result.network,
-        "green": result.green,
-        "seconds": round(result.seconds, 3),
-        "hosts": list(result.hosts),
-        "checks": {
-            host: {
-                kind: {"ok": verdict.ok, "detail": verdict.detail}
-                if (verdict := result.checks.get(host, {}).get(kind)) is not None
-                else None
-                for kind in KINDS
-            }
-            for host in result.hosts
-        },
-        "large_answers": {host: _verdict(verdict) for host, verdict in result.large.items()},
-        "left_out": dict(result.left_out),
-        "causes": list(result.causes),
-        "without_ipvs": list(result.without_ipvs),
-    }
+
+    def of_host(verdicts: Mapping[str, Verdict]) -> Data:
+        return {kind: keys(verdicts[kind], "ok detail") if kind in verdicts else None for kind in KINDS}
+
+    names = "network green seconds hosts checks large_answers left_out causes without_ipvs"
+    checks = {host: of_host(result.checks.get(host, {})) for host in result.hosts}
+    return report("services", result, names, checks=checks, large_answers=_by_host(result.large))
 
 
-def existing(result: ExistingProof) -> dict[str, Any]:
+def existing(result: ExistingProof) -> Data:
     """``passed``, ``red`` and ``not_checked`` are numbers of checks."""
-    return {
-        "version": VERSION,
-        "kind": "existing-services",
-        "green": result.green,
-        "passed": result.passed,
-        "red": result.red,
-        "not_checked": result.not_checked,
-        "seconds": round(result.seconds, 3),
-        "hosts": list(result.hosts),
-        "services": {its.placed.service.name: _service(its) for its in result.services},
-        "causes": list(result.causes),
-        "without_ipvs": list(result.without_ipvs),
-    }
+    names = "green passed red not_checked seconds hosts services causes without_ipvs"
+    by_name = {its.placed.service.name: _service(its) for its in result.services}
+    return report("existing-services", result, names, services=by_name)
 
 
-def _service(proven: Proven) -> dict[str, Any]:
+def _service(proven: Proven) -> Data:
     placed = proven.placed
     hosts = {task: container.host for task, container in placed.containers.items()}
+    names = "way at checks seen_as keeps_address"
     return {
         "green": proven.green,
         "tasks": {task.name: hosts.get(task.name) for task in placed.service.running},
         "port": placed.port if placed.listening else None,
         "problems": [_verdict(verdict) for verdict in proven.problems],
-        "ways": [
-            {
-                "way": way.kind,
-                "at": way.at,
-                "checks": {host: _verdict(verdict) for host, verdict in way.checks.items()},
-                "seen_as": {host: list(addresses) for host, addresses in way.seen_as.items()},
-                "keeps_address": way.keeps_address,
-            }
-            for way in proven.ways
-        ],
+        "ways": [keys(path, names, way=path.kind, checks=_by_host(path.checks)) for path in proven.ways],
     }
 
 
-def _verdict(verdict: Verdict) -> dict[str, Any]:
+def _by_host(verdicts: Mapping[str, Verdict]) -> Data:
+    return {host: _verdict(verdict) for host, verdict in verdicts.items()}
+
+
+def _verdict(verdict: Verdict) -> Data:
     return {"ok": None if isinstance(verdict, NotChecked) else verdict.ok, "detail": verdict.detail}

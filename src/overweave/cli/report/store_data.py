@@ -3,97 +3,66 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict
-from typing import Any
 
 from overweave.backends.cluster_store.backup.format import About
+from overweave.backends.cluster_store.backup.restore import Restored
+from overweave.backends.cluster_store.servers.run import Planned
 from overweave.backends.cluster_store.store_status import StoreState
 from overweave.core.findings import Finding
-from overweave.overlay.proof.matrix import Matrix
-from overweave.remote.audit import stamp
 from overweave.remote.facts.store.backups import Kept
 from overweave.remote.steps import Plan
 
 from . import data
-from .data import VERSION
+from .serialise import Data, all_keys, report
 
 
-def state(result: StoreState) -> dict[str, Any]:
+def state(result: StoreState) -> Data:
     """``last_contact`` is in seconds. It is null if there was none, and for etcd, which does not report it;
     for the leader it means nothing. ``host`` of a certificate is "" for the CA, and ``ends`` is null
     if no certificate works."""
-    report_data = asdict(result)
-    for certificate in report_data["certificates"]:
-        certificate["ends"] = certificate["ends"] and stamp(certificate["ends"])
-    return {"version": VERSION, "kind": "store-status", "healthy": result.healthy, **report_data}
+    return report("store-status", healthy=result.healthy, **all_keys(result))
 
 
-def backup(about: About, path: str) -> dict[str, Any]:
-    report_data = asdict(about) | {"made": stamp(about.made)}
-    return {"version": VERSION, "kind": "store-backup", "file": path, **report_data}
+def backup(about: About, path: str) -> Data:
+    return report("store-backup", file=path, **all_keys(about))
 
 
-def backups(by_host: Mapping[str, Sequence[Kept]], folder: str) -> dict[str, Any]:
+def backups(by_host: Mapping[str, Sequence[Kept]], folder: str) -> Data:
     """``index`` is raft's. ``size`` is in bytes, null if unknown."""
-    listed = [
-        {"host": host, **asdict(kept), "made": stamp(kept.made)}
-        for host, backups in by_host.items()
-        for kept in backups
-    ]
-    return {"version": VERSION, "kind": "store-backups", "folder": folder, "backups": listed}
+    listed = [{"host": host, **all_keys(kept)} for host, backups in by_host.items() for kept in backups]
+    return report("store-backups", folder=folder, backups=listed)
 
 
-def restore_plan(about: About, path: str, findings: Sequence[Finding], planned: Plan) -> dict[str, Any]:
-    return data.plan(planned) | {
-        "backup": backup(about, path),
-        "findings": [data.finding(f) for f in findings],
-    }
+def restore_plan(about: About, path: str, findings: Sequence[Finding], planned: Plan) -> Data:
+    return data.plan(planned, backup=backup(about, path), findings=findings)
 
 
-def restored(
-    about: About,
-    path: str,
-    before: str | None,
-    planned: Plan,
-    repair: Mapping[str, Any],
-    proof: Matrix,
-    *,
-    healthy: bool,
-    seconds: float,
-) -> dict[str, Any]:
-    """``before`` is the file with the previous store, null if that store did not answer. ``repair`` is what
-    `data.repair` returns."""
-    return {
-        "version": VERSION,
-        "kind": "store-restore",
-        "healthy": healthy,
-        "seconds": round(seconds, 3),
-        "backup": backup(about, path),
-        "before": before,
-        "stages": data.plan(planned)["stages"],
-        "repair": dict(repair),
-        "proof": data.matrix(proof),
-    }
+def restored(about: About, path: str, result: Restored, seconds: float) -> Data:
+    """``before`` is the file with the previous store, null if that store did not answer."""
+    repair = result.repair
+    return report(
+        "store-restore",
+        healthy=result.whole,
+        seconds=seconds,
+        backup=backup(about, path),
+        before=result.before and str(result.before),
+        stages=result.plan.stages,
+        repair=data.repair(repair.before, repair.plan, repair.done, repair.after, repair.after.seconds),
+        proof=result.matrix,
+    )
 
 
 def changed(
-    task: str,
-    findings: Sequence[Finding],
-    planned: Plan,
-    needs: str,
-    *,
-    after: StoreState | None = None,
-    seconds: float | None = None,
-) -> dict[str, Any]:
-    """A change of the store's servers by one of the tasks. ``needs`` is what to write into the inventory, ""
-    for nothing. ``store`` is the state after the change, null if nothing was done."""
-    return {
-        "version": VERSION,
-        "kind": task,
-        "empty": not planned,
-        "findings": [data.finding(f) for f in findings],
-        "stages": data.plan(planned)["stages"],
-        "inventory": needs,
-        "store": None if after is None else state(after),
-        "seconds": None if seconds is None else round(seconds, 3),
-    }
+    task: str, planned: Planned, after: StoreState | None = None, seconds: float | None = None
+) -> Data:
+    """A change of the store's servers. ``inventory`` is what to write there, "" for nothing. ``store`` is the
+    state after the change, null if nothing was done."""
+    return report(
+        task,
+        empty=not planned.plan,
+        findings=planned.findings,
+        stages=planned.plan.stages,
+        inventory=planned.needs,
+        store=after and state(after),
+        seconds=seconds,
+    )

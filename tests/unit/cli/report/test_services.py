@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from tests.unit.overlay.proof.test_service_matrix import proof
+from tests.unit.backends.swarm.services.test_matrix import proof
 
 from overweave.backends.swarm.services.matrix import VIRTUAL
 from overweave.cli.report import services_data, services_text, text
