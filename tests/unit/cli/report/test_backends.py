@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import json
 
 import pytest
 from tests.golden.site import Site, inventory_of
@@ -75,29 +74,26 @@ def test_what_an_engine_says_can_not_move_the_cursor():
 
 def test_programs_read_who_can_have_what_and_why_not():
     result = data.backends(found(NEW, OLD))
-    assert json.loads(json.dumps(result)) == result | {
-        "hosts": [host | {"advisories": []} for host in result["hosts"]]
-    }
     assert result == {
         "version": 1,
         "kind": "backends",
         "fits": False,
-        "hosts": (
+        "hosts": [
             {
                 "host": "host1",
                 "engine": "26.1.5+dfsg1",
                 "cannot": dict.fromkeys(("consul", "etcd"), "Docker 26.1.5+dfsg1, without a cluster store"),
                 "uses": "",
-                "advisories": (),
+                "advisories": [],
             },
             {
                 "host": "host2",
                 "engine": "1.12.6",
                 "cannot": {"swarm": "Docker 1.12.6, without attachable networks"},
                 "uses": "",
-                "advisories": (),
+                "advisories": [],
             },
-        ),
+        ],
         "chosen": "consul",
         "why": "no backend fits all engines",
     }
