@@ -30,8 +30,8 @@ class Attached:
 
 @dataclass(frozen=True)
 class Record:
-    """``attached`` are the network's endpoints on this host, ``foreign`` those elsewhere. ``without`` are
-    running containers that should have an endpoint on it and have none; ``waiting`` are stopped."""
+    """``attached`` are the network's endpoints on this host, ``foreign`` those elsewhere. ``without`` has a
+    fault for each running container that lacks its endpoint; ``waiting`` are stopped containers."""
 
     fact: NetworkFact
     listed: bool
@@ -62,14 +62,10 @@ class Record:
     @property
     def wrong(self) -> tuple[str, ...]:
         """Faults that show in the engine's own lists."""
-        return (
-            *(describe_stale(attached.plug) for attached in self.attached if not attached.holder),
-            *(f"{name} runs and has no endpoint on {self.fact.name}" for name in self.without),
-        )
+        return (*(describe_stale(one.plug) for one in self.attached if not one.holder), *self.without)
 
 
 def describe_stale(plug: Plug) -> str:
-    """An endpoint that was left behind, in words."""
     return f"endpoint {plug.id[:12]} ({plug.name}): no container has it"
 
 
@@ -127,6 +123,6 @@ def _record(host: HostNetworks, fact: NetworkFact, plugs: tuple[Plug, ...], *, l
         space=namespaces.newest(host.namespaces, fact.id) if fact.driver == "overlay" else None,
         attached=tuple(sorted(by_endpoint.values(), key=lambda a: (a.holder, a.plug.name, a.plug.id))),
         foreign=tuple(foreign),
-        without=tuple(sorted(without)),
+        without=tuple(f"{name} runs and has no endpoint on {fact.name}" for name in sorted(without)),
         waiting=tuple(sorted(waiting)),
     )

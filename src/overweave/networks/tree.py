@@ -52,7 +52,7 @@ def _network_tree(host: HostNetworks, record: Record) -> NetworkTree:
     space = record.space if fact.driver == "overlay" else host.own
     bridges = _bridges(record, space)
     attached = [_endpoint_tree(host, record, one, space, bridges) for one in record.attached]
-    wrong = [f"{name} runs and has no endpoint on {fact.name}" for name in record.without]
+    wrong = list(record.without)
     if space is not None:
         wrong += _about_devices(record, bridges)
         used = {e.port.index for e in attached if e.port}

@@ -71,19 +71,16 @@ def plan_for(
     return Reconciliation(plan, tuple(networks.drift), tuple(refused), waiting)
 
 
-def _refuse_silent(host: HostFacts, host_networks: HostNetworks) -> Refused | None:
+def _refuse_silent(host: HostFacts, answer: HostNetworks) -> Refused | None:
     """Refuse a host whose networks and containers are not known."""
     engine = host.engine
     if not isinstance(engine, Engine):
         return Refused(engine.why, host=host.name, hint="install Docker there")
     if not engine.running:
-        return Refused(
-            f"its engine is down: {engine.reason}", host=host.name, hint="`systemctl start docker` there"
-        )
-    if host_networks.networks is None or host_networks.containers is None:
-        return Refused(
-            "; ".join(host_networks.problems), host=host.name, hint="`fab status` shows the engines"
-        )
+        seen = f"its engine is down: {engine.reason}"
+        return Refused(seen, host=host.name, hint="`systemctl start docker` there")
+    if answer.networks is None or answer.containers is None:
+        return Refused("; ".join(answer.problems), host=host.name, hint="`fab status` shows the engines")
     return None
 
 
@@ -124,7 +121,7 @@ def _install_shims(
     created = {step.name for step in networks.create if step.host == host.name}
     for network in wanted.values():
         if _has_shim(host, network):
-            yield from shim.install(network, host, anew=network.name in created)
+            yield from shim.install(network, host, recreated=network.name in created)
 
 
 def _remove_shims(

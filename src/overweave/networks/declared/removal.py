@@ -22,23 +22,19 @@ def removal(
     return plan_for({}, facts, on_hosts, why=why)
 
 
-def departing(facts: FleetFacts, host_networks: HostNetworks, why: str) -> Reconciliation:
+def departing(facts: FleetFacts, answer: HostNetworks, why: str) -> Reconciliation:
     """The same on one host that leaves the fleet. Overlays stay, with their containers on that host."""
-    name = host_networks.host
+    name = answer.host
     alone = replace(facts.fleet, hosts=(facts.fleet.host(name),))
-    local = tuple(network for network in host_networks.networks or () if network.fact.scope == "local")
+    local = tuple(network for network in answer.networks or () if network.fact.scope == "local")
     own = {key for network in local for key in (network.fact.id, network.fact.name)}
-    containers = tuple(
-        replace(
-            container, endpoints=tuple(e for e in container.endpoints if (e.network_id or e.network) in own)
+    if answer.networks is not None and answer.containers is not None:
+        containers = tuple(
+            replace(c, endpoints=tuple(e for e in c.endpoints if (e.network_id or e.network) in own))
+            for c in answer.containers
         )
-        for container in host_networks.containers or ()
-    )
-    if host_networks.networks is not None and host_networks.containers is not None:
-        host_networks = replace(host_networks, networks=local, containers=containers)
-    return removal(
-        replace(facts, hosts={name: facts.hosts[name]}, fleet=alone), {name: host_networks}, why=why
-    )
+        answer = replace(answer, networks=local, containers=containers)
+    return removal(replace(facts, hosts={name: facts.hosts[name]}, fleet=alone), {name: answer}, why=why)
 
 
 def carries_listed(host: HostFacts) -> bool:

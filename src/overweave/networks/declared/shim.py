@@ -57,11 +57,11 @@ def path_of(network: str) -> str:
     return f"{UNITS}/{unit_of(network)}"
 
 
-def install(network: WantedNetwork, host: HostFacts, *, anew: bool) -> list[InstallUnit]:
-    """``anew``: the same plan creates the network, maybe with the parent interface."""
+def install(network: WantedNetwork, host: HostFacts, *, recreated: bool) -> list[InstallUnit]:
+    """``recreated``: the same plan creates the network, maybe with the parent interface."""
     wanted, existing = unit(network, host.name), host.notes.shims.get(network.name, "")
     runs = network.name in host.notes.run
-    if existing == wanted and runs and not anew:
+    if existing == wanted and runs and not recreated:
         return []
     why = "it lets the host reach its own containers"
     if existing and existing != wanted:

@@ -37,7 +37,7 @@ class End:
     device: Device
 
 
-def no_anchor(fleet: Fleet, host: str) -> Refused:
+def _no_anchor(fleet: Fleet, host: str) -> Refused:
     return Refused(
         f"no container of Overweave runs on network {fleet.network.name} here",
         host=host,
@@ -50,24 +50,24 @@ def find_ends(reader: Reader, fleet: Fleet, facts: HostFacts, advertise: Adverti
     name, network = reader.host.name, fleet.network.name
     container = next((c for c in anchor.existing_anchors(fleet, facts.engine) if c.running), None)
     if container is None:
-        raise no_anchor(fleet, name)
+        raise _no_anchor(fleet, name)
     try:
         pid, inner = container_end(reader.engine.container(container.name), network)
     except (ValueError, LookupError, TypeError, AttributeError) as e:
         raise OverweaveError(
-            f"what the engine says of container {container.name} makes no sense: {e}",
+            f"the engine's answer about container {container.name} is malformed: {e}",
             host=name,
             hint=f"see `docker inspect {container.name}` on the host",
         ) from e
     if not pid or not inner:
-        raise no_anchor(fleet, name)
+        raise _no_anchor(fleet, name)
     place = f"/proc/{pid}/ns/net"
     question = namespaces.ask(place)
     links, offloads = reader.ask(question.query, query_script(FEATURES, advertise.interface))
     space = namespaces.parse_namespaces(links, question.mark).get(place)
     link = space.interface("", inner) if space else None
     if link is None:
-        raise no_anchor(fleet, name)
+        raise _no_anchor(fleet, name)
     enabled = features(offloads.stdout) if offloads.ok else None
     tunnel = "" if not fleet.tunnel else USER_SPACE if in_user_space(facts) else KERNEL
     overhead = vxlan_overhead(advertise.address)

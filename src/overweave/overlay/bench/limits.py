@@ -31,8 +31,8 @@ def features(text: str) -> dict[str, bool]:
     """Parse ``ethtool -k``. Distributions don't have the versions yet that print JSON."""
     enabled = {}
     for line in text.splitlines()[:500]:
-        name, colon, rest = line.strip().partition(":")
-        if colon and name in FEATURES and rest.split()[:1] in (["on"], ["off"]):
+        name, _, rest = line.strip().partition(":")
+        if name in FEATURES and rest.split()[:1] in (["on"], ["off"]):
             enabled[name] = rest.split()[0] == "on"
     return enabled
 
@@ -48,14 +48,13 @@ def limits(pairs: Sequence[Measured], devices: Mapping[str, Device]) -> tuple[Li
     # Offloads of VXLAN and TCP don't apply to encrypted packets.
     offload = list(_offload_limits(devices)) if slow and not tunnel else []
     best = min((best_share(device) for device in devices.values()), default=1.0)
-    unknown = []
     if share is not None and share < ENOUGH * best and not (tunnel or cpu or offload):
-        why = (
-            f"the overlay carries {share:.2f} of what the underlay does, and neither MTU, offloads nor "
-            "processors explain it"
+        why = "neither MTU, offloads nor processors explain it"
+        return (
+            *mtu,
+            Limit("unknown", f"the overlay has {share:.2f} of the underlay's throughput, and {why}"),
         )
-        unknown = [Limit("unknown", why)]
-    return (*tunnel, *mtu, *cpu, *offload, *unknown)
+    return (*tunnel, *mtu, *cpu, *offload)
 
 
 def best_share(device: Device) -> float:
@@ -96,10 +95,8 @@ def _processor_limits(pairs: Sequence[Measured], order: Iterable[str]) -> Iterat
     one = {host: max(busy.busiest for busy in loads[host]) for host in every if every[host] < FULL}
     for which, shares in (("all processors are", every), ("one processor is", one)):
         if hosts := tuple(host for host, share in shares.items() if share >= FULL):
-            text = (
-                f"{which} busy, up to {max(shares.values()):.0%} of the time, while the overlay carries data"
-            )
-            yield Limit("cpu", text, hosts)
+            load = f"up to {max(shares.values()):.0%} of the time"
+            yield Limit("cpu", f"{which} busy, {load}, while the overlay is under load", hosts)
 
 
 def _offload_limits(devices: Mapping[str, Device]) -> Iterator[Limit]:

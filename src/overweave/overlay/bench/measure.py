@@ -78,18 +78,14 @@ def measure(
     started = clock.monotonic()
     every = rounds(tuple(ends))
     kept, left_out = cut(every, len(every) if wanted.all_pairs else ROUNDS)
-    bench = _Bench(readers, ends, wanted, len(kept), clock, cancel)
-    measured: list[Measured] = []
-    try:
-        progress("", f"starting the benchmark of {network} on {len(ends)} hosts")
-        bench.start()
-        for number, pairs in enumerate(kept, 1):
-            shown = ", ".join(" -> ".join(pair) for pair in pairs[:3]) + (", …" if len(pairs) > 3 else "")
-            seconds = len(MEASURES) * len(PLANES) * wanted.seconds
-            progress("", f"round {number} of {len(kept)}, about {seconds:.0f} s: {shown}")
-            measured += each(pairs, bench.pair, cancel=cancel).all().values()
-    finally:
-        bench.close()
+
+    def announce(number: int, pairs: Sequence[Pair]) -> None:
+        shown = ", ".join(" -> ".join(pair) for pair in pairs[:3]) + (", …" if len(pairs) > 3 else "")
+        seconds = len(MEASURES) * len(PLANES) * wanted.seconds
+        progress("", f"round {number} of {len(kept)}, about {seconds:.0f} s: {shown}")
+
+    progress("", f"starting the benchmark of {network} on {len(ends)} hosts")
+    measured = _Bench(readers, ends, wanted, clock, cancel).run(kept, announce)
     devices = {name: end.device for name, end in ends.items()}
     return Benchmark(
         network=network,
@@ -114,49 +110,52 @@ def overlay_rates(
 ) -> list[Measured]:
     """Only the `RATES` of the overlay, in the ``chosen`` rounds."""
     used = {name: ends[name] for pairs in chosen for pair in pairs for name in pair}
-    bench = _Bench(readers, used, wanted, len(chosen), clock, cancel, (OVERLAY,), RATES)
-    try:
-        bench.start()
-        return [one for pairs in chosen for one in each(pairs, bench.pair, cancel=cancel).all().values()]
-    finally:
-        bench.close()
+    return _Bench(readers, used, wanted, clock, cancel, (OVERLAY,), RATES).run(chosen)
 
 
+@dataclass
 class _Bench:
-    def __init__(
-        self,
-        readers: Mapping[str, Reader],
-        ends: Mapping[str, End],
-        wanted: Wanted,
-        count: int,
-        clock: Clock,
-        cancel: Cancel,
-        planes: Sequence[str] = PLANES,
-        measures: Sequence[str] = MEASURES,
-    ) -> None:
-        self._planes, self._measures = planes, measures
-        self._readers, self._ends, self._wanted = readers, ends, wanted
-        self._clock, self._cancel = clock, cancel
+    readers: Mapping[str, Reader]
+    ends: Mapping[str, End]
+    wanted: Wanted
+    clock: Clock
+    cancel: Cancel
+    planes: Sequence[str] = PLANES
+    measures: Sequence[str] = MEASURES
+
+    def __post_init__(self) -> None:
         self._token = secrets.token_hex(8)
         self._numbers = itertools.count(1)
         self._agents: dict[tuple[str, str], Program[Answers]] = {}
+
+    def run(
+        self, chosen: Sequence[Sequence[Pair]], announce: Callable[[int, Sequence[Pair]], None] | None = None
+    ) -> list[Measured]:
         # Seconds after which a program ends by itself, should the connection be lost.
-        self._life = int(count * len(MEASURES) * len(PLANES) * (wanted.seconds + LATE) + 60)
+        life = int(len(chosen) * len(MEASURES) * len(PLANES) * (self.wanted.seconds + LATE) + 60)
+        measured: list[Measured] = []
+        try:
+            each(self.ends, lambda name: self._start(name, life), cancel=self.cancel).all()
+            for number, pairs in enumerate(chosen, 1):
+                if announce:
+                    announce(number, pairs)
+                measured += each(pairs, self._pair, cancel=self.cancel).all().values()
+        finally:
+            for agent in self._agents.values():
+                agent.close()
+        return measured
 
-    def start(self) -> None:
-        each(self._ends, self._start, cancel=self._cancel).all()
-
-    def _start(self, name: str) -> None:
-        end = self._ends[name]
-        for plane in self._planes:
-            address, port = (end.outer, self._wanted.port) if plane == UNDERLAY else (end.inner, 0)
+    def _start(self, name: str, life: int) -> None:
+        end = self.ends[name]
+        for plane in self.planes:
+            address, port = (end.outer, self.wanted.port) if plane == UNDERLAY else (end.inner, 0)
             self._agents[plane, name] = agent = Program(
-                self._readers[name],
+                self.readers[name],
                 "bench",
                 self._token,
                 (address, port),
                 Answers(),
-                seconds=self._life,
+                seconds=life,
                 limit=OUTPUT_BYTES,
                 namespace=f"/proc/{end.pid}/ns/net" if plane == OVERLAY else "",
             )
@@ -168,15 +167,11 @@ class _Bench:
                     hint="name another one with --port, or leave --port out to use any free port",
                 )
 
-    def close(self) -> None:
-        for agent in self._agents.values():
-            agent.close()
-
-    def pair(self, pair: Pair) -> Measured:
+    def _pair(self, pair: Pair) -> Measured:
         flows: dict[str, dict[str, Flow]] = {plane: {} for plane in PLANES}
         round_trips: dict[str, dict[str, Trips]] = {plane: {} for plane in PLANES}
         missing: dict[str, dict[str, str]] = {plane: {} for plane in PLANES}
-        for name, plane in itertools.product(self._measures, self._planes):
+        for name, plane in itertools.product(self.measures, self.planes):
             try:
                 for host in pair:
                     self._check(plane, host)
@@ -184,7 +179,7 @@ class _Bench:
                 if ONE in missing[plane] and name in (MANY, REQUESTS):
                     raise _NoResult(missing[plane][ONE])
                 if name in (ONE, MANY):
-                    flows[plane][name] = self._flow(plane, *pair, self._wanted.streams if name == MANY else 1)
+                    flows[plane][name] = self._flow(plane, *pair, self.wanted.streams if name == MANY else 1)
                 else:
                     round_trips[plane][name] = self._trips(plane, name, *pair)
             except _NoResult as e:
@@ -192,7 +187,7 @@ class _Bench:
         return Measured(*pair, {p: Plane(flows[p], round_trips[p], missing[p]) for p in PLANES})
 
     def _wait(self, agent: Program[Answers], until: Callable[[Answers], bool], seconds: float) -> bool:
-        return agent.listen(until, seconds, self._clock, self._cancel)
+        return agent.listen(until, seconds, self.clock, self.cancel)
 
     def _flow(self, plane: str, source: str, target: str, streams: int) -> Flow:
         before = {name: self._ticks(plane, name) for name in (source, target)}
@@ -219,11 +214,11 @@ class _Bench:
     def _order(self, plane: str, what: str, source: str, target: str, streams: int = 1) -> int:
         """Have ``source`` send to ``target``, and wait for the end of it."""
         number, sender = next(self._numbers), self._agents[plane, source]
-        end, port = self._ends[target], self._agents[plane, target].report.port
+        end, port = self.ends[target], self._agents[plane, target].report.port
         address = end.inner if plane == OVERLAY else end.outer
-        words = (what, number, address, port, f"{self._wanted.seconds:g}", streams)
+        words = (what, number, address, port, f"{self.wanted.seconds:g}", streams)
         sender.tell([" ".join(map(str, words))])
-        ended = self._wait(sender, lambda answers: number in answers.done, self._wanted.seconds + LATE)
+        ended = self._wait(sender, lambda answers: number in answers.done, self.wanted.seconds + LATE)
         protocol = "UDP" if what == DATAGRAMS else "TCP"
         if errno := sender.report.failed.get(number):
             raise _NoResult(f"{protocol} port {port} of {target} ({address}): {errno}")

@@ -43,7 +43,7 @@ def relays(facts: FleetFacts) -> Iterator[Finding]:
         for rule, (dropped, packet) in by_rule.items():
             yield error(
                 "firewall.relay",
-                f"{rule} drops the packets that it passes on in the tunnel for {some(hosts)}",
+                f"{rule} drops the packets that it forwards in the tunnel for {some(hosts)}",
                 matters="these hosts reach each other only through it",
                 fix=remedy(dropped, [packet], own=None, firewall=firewall),
                 host=relay,

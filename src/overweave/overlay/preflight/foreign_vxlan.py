@@ -41,10 +41,11 @@ def vnis(facts: FleetFacts) -> Iterator[Finding]:
     devices = [(host, device) for host, device in _on_our_port(facts) if not device.mode]
     if not devices:
         return
+    noun = backend_of(facts.fleet).noun
     in_use, planned = networks_by_vni(facts), _vnis(facts).planned
     for host, device in devices:
         if name := in_use.get(device.vni) or planned.get(device.vni):
-            whose = f"as {name} has" if in_use else f"which {_allocator(facts)} gives to {name}"
+            whose = f"as {name} has" if in_use else f"which a {noun} gives to {name}"
             yield (error if name == facts.fleet.network.name else warning)(
                 "vxlan.foreign",
                 f"{_describe(device)}, {whose}",
@@ -59,12 +60,13 @@ def next_vnis(facts: FleetFacts) -> Iterator[Finding]:
     devices = [(host, device) for host, device in _on_our_port(facts) if not device.mode]
     if not devices or (first := _vnis(facts).first) is None:
         return
+    noun = backend_of(facts.fleet).noun
     taken = {*networks_by_vni(facts), *_vnis(facts).planned}
     for host, device in devices:
         if device.vni not in taken and first <= device.vni <= max(taken, default=first) + SOON:
             yield warning(
                 "vxlan.foreign",
-                f"{_describe(device)}, which {_allocator(facts)} will give to one of its next networks",
+                f"{_describe(device)}, which a {noun} will give to one of its next networks",
                 matters=f"nothing on this host could join that network: {FILE_EXISTS}",
                 fix=remedy(facts, device.name),
                 host=host,
@@ -91,10 +93,6 @@ def _on_our_port(facts: FleetFacts) -> Iterator[tuple[str, VxlanDevice]]:
     port = vxlan_port(facts)
     for host, machine in facts.machines.items():
         yield from ((host, device) for device in machine.vxlans if device.port == port)
-
-
-def _allocator(facts: FleetFacts) -> str:
-    return f"a {backend_of(facts.fleet).noun}"
 
 
 def _vnis(facts: FleetFacts) -> Vnis:

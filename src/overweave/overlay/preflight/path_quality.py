@@ -64,7 +64,7 @@ def room_for_ipv6(facts: FleetFacts) -> Iterator[Finding]:
             "network.mtu",
             f"containers on {name} have the MTU {container_mtu(network)}, which is {excess} bytes too "
             "much: VXLAN takes 70 bytes over IPv6, and engines leave 50",
-            matters="full packets are dropped; TCP recovers only if it hears of that by ICMP",
+            matters="full packets are dropped; TCP recovers only if an ICMP error reports that",
             fix=fix,
         )
 
@@ -86,13 +86,13 @@ def echoes(facts: FleetFacts) -> Iterator[Finding]:
 
 def loss(facts: FleetFacts) -> Iterator[Finding]:
     usable = _usable(facts)
-    lossy = [d for d, t in usable.items() if _lost(t) >= LOST_AT_LEAST and _share(t) >= LOST_SHARE]
+    lossy = [d for d, t in usable.items() if t.lost >= LOST_AT_LEAST and t.loss >= LOST_SHARE]
     for group in groups(lossy, usable):
-        worst = max((usable[d] for d in group.directions), key=_share)
+        worst = max((usable[d] for d in group.directions), key=lambda travel: travel.loss)
         where = "" if group.peer else f", in {len(group.directions)} directions: {arrows(group.directions)}"
         yield warning(
             "pairs.loss",
-            f"packets get lost, up to {_lost(worst)} of {worst.sent}{where}",
+            f"packets get lost, up to {worst.lost} of {worst.sent}{where}",
             matters="the gossip thinks that hosts which lose packets are dead: their containers vanish "
             "(moby#35807)",
             fix="see `ip -s link` and `ethtool -S` on both hosts for errors and drops",
@@ -117,30 +117,21 @@ def round_trips(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _usable(facts: FleetFacts) -> dict[Direction, Travel]:
-    paths = facts.pairs.paths if facts.pairs else {}
-    return {d: t for d, path in paths.items() if (t := _usable_echoes(path))}
-
-
-def _usable_echoes(path: Path) -> Travel | None:
     """The echoes that measure the network and not a firewall, which may let only a few of them pass."""
-    came = [t for t in (path.underlay, path.vxlan) if t and t.arrived and t.sent]
-    if _is_rate_limited(path):
-        return path.vxlan
-    return came[0] if came else None
+    usable = {}
+    for direction, path in facts.pairs.paths.items() if facts.pairs else ():
+        if arrived := _arrived(path):
+            usable[direction] = arrived[-1 if _is_rate_limited(path) else 0]
+    return usable
+
+
+def _arrived(path: Path) -> list[Travel]:
+    return [travel for travel in (path.underlay, path.vxlan) if travel and travel.arrived and travel.sent]
 
 
 def _is_rate_limited(path: Path) -> bool:
-    pair = (path.underlay, path.vxlan)
-    outside, inside = (_share(t) if t and t.arrived and t.sent else None for t in pair)
-    return outside is not None and inside is not None and outside - inside > LIMITED
-
-
-def _lost(travel: Travel) -> int:
-    return max(0, travel.sent - travel.arrived)
-
-
-def _share(travel: Travel) -> float:
-    return _lost(travel) / travel.sent
+    arrived = _arrived(path)
+    return len(arrived) == 2 and arrived[0].loss - arrived[1].loss > LIMITED
 
 
 def sizes(facts: FleetFacts) -> Iterator[Finding]:
@@ -157,7 +148,7 @@ def sizes(facts: FleetFacts) -> Iterator[Finding]:
         whole = path.underlay if path.underlay is travel or not _is_rate_limited(path) else None
         outside = whole.largest if whole and whole.arrived else None
         mtu = min(size for size in (inside, outside) if size is not None)
-        if mtu < pairs.mtu and _share(travel) < TOO_LOSSY:
+        if mtu < pairs.mtu and travel.loss < TOO_LOSSY:
             # The engine's frames may be fragmented on the path, and so may those of this measurement.
             dead = dead or inside is None or inside < pairs.mtu
             narrow[direction] = mtu

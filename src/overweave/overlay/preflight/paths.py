@@ -23,7 +23,9 @@ from .needed_ports import ENGINE, GOSSIP_ISSUES, needs, of_vxlan
 
 def measured(facts: FleetFacts) -> Iterator[Finding]:
     """What could not be measured, and why."""
-    port_taken = {finding.host for finding in foreign_vxlan.ports(facts)}
+    # Other checks report a port that is taken, and a kernel that can't create a VXLAN link anywhere.
+    reported = {finding.host for finding in foreign_vxlan.ports(facts)}
+    reported |= {name for name, machine in facts.machines.items() if machine.kernel.links.get("vxlan")}
     for name, end in facts.pairs.ends.items() if facts.pairs else ():
         if end.lost:
             yield warning(
@@ -34,15 +36,8 @@ def measured(facts: FleetFacts) -> Iterator[Finding]:
                 fix="install python3 there" if end.lost == NO_PYTHON else "try `fab preflight` again",
                 host=name,
             )
-        elif end.no_vxlan and not _no_link(facts, name) and name not in port_taken:
+        elif end.no_vxlan and name not in reported:
             yield _no_vxlan(name, end.no_vxlan, of_vxlan(facts))
-
-
-def _no_link(facts: FleetFacts, name: str) -> bool:
-    """Whether the host could not create a VXLAN link in its own namespace either: `kernel.links` reports
-    that."""
-    machine = facts.machines.get(name)
-    return bool(machine and machine.kernel.links.get("vxlan"))
 
 
 def _no_vxlan(name: str, why: str, port: Port) -> Finding:
@@ -73,12 +68,11 @@ def _no_vxlan(name: str, why: str, port: Port) -> Finding:
     )
 
 
-def paths(facts: FleetFacts) -> list[Finding]:
+def paths(facts: FleetFacts) -> Iterator[Finding]:
     """What does not get from one host to another. A direction where nothing arrives gets a single finding."""
-    fleet = facts.fleet
-    pairs = facts.pairs
+    fleet, pairs = facts.fleet, facts.pairs
     if pairs is None:
-        return []
+        return
     # Judging firewall rules is the slowest check, and needed only if something does not arrive.
     dropped_by_rules = cache(lambda: explained(facts))
     frames = of_vxlan(facts)
@@ -90,37 +84,37 @@ def paths(facts: FleetFacts) -> list[Finding]:
         for d in nothing
         if all((*d, port) in dropped_by_rules() for port in vital & {frames, *pairs.paths[d].ports})
     }
-    findings = [
-        _in_tunnel(fleet, _no_path(facts, pairs, group, frames))
-        for group in groups(nothing - without, pairs.paths)
-    ]
+    for group in groups(nothing - without, pairs.paths):
+        yield _in_tunnel(fleet, _no_path(facts, pairs, group, frames))
     rest = {d: path for d, path in pairs.paths.items() if d not in nothing}
     # Without a return path, no connection works and no program's answer arrives.
     two_way = {d: path for d, path in rest.items() if d[::-1] not in nothing}
 
-    def check(port: Port, matters: str) -> None:
+    def check(port: Port, matters: str) -> Iterator[Finding]:
         relevant = rest if port == frames else two_way
         known = {d: open_ for d, path in relevant.items() if (open_ := path.passes(port, frames)) is not None}
         dead = [d for d, open_ in known.items() if not open_ and (*d, port) not in dropped_by_rules()]
-        stuck = [
-            name for name in dict.fromkeys(to for _, to in dead) if _listens_for_a_swarm(facts, name, port)
-        ]
-        findings.extend(_left_a_swarm(name, port, matters) for name in stuck)
-        dead = [d for d in dead if d[1] not in stuck]
-        blocked = (_blocked(pairs, group, port, matters, frames) for group in groups(dead, known))
-        findings.extend(_in_tunnel(fleet, finding) for finding in blocked)
+        stuck = dict.fromkeys(to for _, to in dead if _listens_for_a_swarm(facts, to, port))
+        for name in stuck:
+            seen = f"{port}: its engine still listens there for a swarm that it has left"
+            yield error(_check_of(port), seen, matters=matters, fix="`systemctl restart docker`", host=name)
+        for group in groups([d for d in dead if d[1] not in stuck], known):
+            yield _in_tunnel(fleet, _blocked(pairs, group, port, matters, frames))
 
-    check(frames, f"names resolve and nothing answers ({GOSSIP_ISSUES})")
+    yield from check(frames, f"names resolve and nothing answers ({GOSSIP_ISSUES})")
     spare: dict[Direction, list[Port]] = {}
     for need in needs(facts):
         if need.vital:
-            check(need.port, need.matters)
+            yield from check(need.port, need.matters)
         else:
             for direction in [d for d, path in two_way.items() if path.passes(need.port, frames) is False]:
                 spare.setdefault(direction, []).append(need.port)
     if spare:
-        findings.append(_closed_but_unneeded(fleet, spare))
-    return findings
+        yield _closed_but_unneeded(fleet, spare)
+
+
+def _check_of(port: Port) -> str:
+    return f"pairs.{port.protocol}-{port.number}"
 
 
 def _in_tunnel(fleet: Fleet, finding: Finding) -> Finding:
@@ -139,16 +133,6 @@ def _listens_for_a_swarm(facts: FleetFacts, name: str, port: Port) -> bool:
         return False
     ends = facts.pairs.ends if facts.pairs else {}
     return any(taken.port == port and taken.process in ENGINE for taken in ends[name].taken)
-
-
-def _left_a_swarm(name: str, port: Port, matters: str) -> Finding:
-    return error(
-        f"pairs.{port.protocol}-{port.number}",
-        f"{port}: its engine still listens there for a swarm that it has left",
-        matters=matters,
-        fix="`systemctl restart docker`",
-        host=name,
-    )
 
 
 def nothing_arrives(path: Path) -> bool:
@@ -194,7 +178,7 @@ def _blocked(pairs: PairFacts, group: Group, port: Port, matters: str, frames: P
         "VXLAN frames do not arrive" if port == frames else ", ".join(sorted(HOW.get(r, r) for r in results))
     )
     return error(
-        "pairs.vxlan" if port == frames else f"pairs.{port.protocol}-{port.number}",
+        "pairs.vxlan" if port == frames else _check_of(port),
         _where(group, f"{port}: {how}"),
         matters=matters,
         fix=_where_to_open(pairs, group, port, "EPERM" in results),
@@ -205,7 +189,7 @@ def _blocked(pairs: PairFacts, group: Group, port: Port, matters: str, frames: P
 
 HOW = {
     "silent": "no answer",
-    "mute": "a connection that carries nothing",
+    "mute": "the connection opens, but no data passes",
     "ECONNREFUSED": "refused",
     "EHOSTUNREACH": "rejected on the path (EHOSTUNREACH)",
     "EPERM": "forbidden by the sender's own firewall (EPERM)",

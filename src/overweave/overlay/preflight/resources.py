@@ -51,14 +51,14 @@ def _lack_of_space(facts: FleetFacts, name: str) -> Iterator[Finding]:
         elif disk.free < least:
             yield grave(
                 "resources.disk",
-                f"{path} has {_mega(disk.free)} free, and {_mega(least)} are needed",
+                f"{path} has {disk.free // MEGA} MB free, and {least // MEGA} MB are needed",
                 fix=f"make room: see `docker system df` and `du -x {path}`",
                 host=name,
             )
         elif disk.for_images and need and disk.free < AMPLE:
             yield warning(
                 "resources.disk",
-                f"{path} has only {_mega(disk.free)} free",
+                f"{path} has only {disk.free // MEGA} MB free",
                 matters="a full disk stops the store and the engine",
                 fix=f"make room: see `docker system df` and `du -x {path}`",
                 host=name,
@@ -71,10 +71,6 @@ def _lack_of_space(facts: FleetFacts, name: str) -> Iterator[Finding]:
                 fix=f"see `df -i {path}`; old images and containers go with `docker system prune`",
                 host=name,
             )
-
-
-def _mega(size: int) -> str:
-    return f"{size // MEGA} MB"
 
 
 def clocks(facts: FleetFacts) -> Iterator[Finding]:

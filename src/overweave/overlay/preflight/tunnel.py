@@ -122,10 +122,11 @@ def ways(facts: FleetFacts) -> Iterator[Finding]:
     yield from _relayed(facts.survey, wanted.relayed, tunnel.port)
     explained = cut_by_rules(facts) if wanted.cut_off else ()
     if cut_off := tuple(pair for pair in wanted.cut_off if pair not in explained):
+        between = " and ".join(cut_off[0]) if len(cut_off) == 1 else arrows(cut_off)
         yield error(
             "tunnel.ways",
-            f"UDP {tunnel.port} passes in neither direction between {_pairs(cut_off)}",
-            matters="and no other host reaches both, which could pass on their packets",
+            f"UDP {tunnel.port} passes in neither direction between {between}",
+            matters="and no other host reaches both, which could relay their packets",
             fix=f"let firewalls pass UDP {tunnel.port} to {_targets(facts, cut_off)}; if a router "
             "forwards a port to a host, name it in the inventory: `endpoint: HOST:PORT`",
         )
@@ -138,15 +139,11 @@ def _relayed(survey: Survey, relayed: Mapping[Pair, str], port: int) -> Iterator
         if {a, b} <= reached:
             yield warning(
                 "tunnel.relayed",
-                f"UDP {port} passes in neither direction to {b}: {relay} passes on their packets",
+                f"UDP {port} passes in neither direction to {b}: {relay} relays their packets",
                 matters="everything between them travels twice",
                 fix=f"let firewalls pass UDP {port} between them",
                 host=a,
             )
-
-
-def _pairs(cut_off: tuple[tuple[str, str], ...]) -> str:
-    return arrows(cut_off).replace(" -> ", " and ") if len(cut_off) == 1 else arrows(cut_off)
 
 
 def _targets(facts: FleetFacts, cut_off: tuple[tuple[str, str], ...]) -> str:

@@ -15,7 +15,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import some
 
 FIRST_WITH_RULES_BY_PORT = (4, 17)
-ANEW = "run `fab destroy-overlay`, then `fab deploy-overlay --encrypt`"
+REDEPLOY = "run `fab destroy-overlay`, then `fab deploy-overlay --encrypt`"
 
 
 def whole_fleet(facts: FleetFacts) -> Iterator[Finding]:
@@ -49,7 +49,7 @@ def hosts(facts: FleetFacts) -> Iterator[Finding]:
         release = host.tunnel.tools.release
         if release and version(release) < FIRST_WITH_RULES_BY_PORT:
             seen = f"Linux {release} can't route by ports, as 4.17 and later can"
-            yield error("tunnel.move", seen, fix=f"boot a newer kernel; or {ANEW}", host=name)
+            yield error("tunnel.move", seen, fix=f"boot a newer kernel; or {REDEPLOY}", host=name)
         if host.tunnel.settings or name not in facts.fleet.tunnel.keeping:
             continue
         if host.member.active:

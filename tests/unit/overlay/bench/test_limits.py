@@ -76,13 +76,13 @@ def test_processors_that_are_busy_are_named():
     one, every = Busy(0.3, 0.99, 8), Busy(0.95, 1.0, 8)
     assert limits(measured(0.5, one), devices)[1:] == (
         Limit(
-            "cpu", "one processor is busy, up to 99% of the time, while the overlay carries data", ("a", "b")
+            "cpu", "one processor is busy, up to 99% of the time, while the overlay is under load", ("a", "b")
         ),
     )
     assert limits(measured(0.5, every), devices)[1:] == (
         Limit(
             "cpu",
-            "all processors are busy, up to 95% of the time, while the overlay carries data",
+            "all processors are busy, up to 95% of the time, while the overlay is under load",
             ("a", "b"),
         ),
     )
@@ -108,7 +108,7 @@ def test_what_nothing_explains_is_said():
     assert limits(measured(0.5), {"a": PLAIN})[1:] == (
         Limit(
             "unknown",
-            "the overlay carries 0.50 of what the underlay does, and neither MTU, offloads nor processors "
+            "the overlay has 0.50 of the underlay's throughput, and neither MTU, offloads nor processors "
             "explain it",
         ),
     )

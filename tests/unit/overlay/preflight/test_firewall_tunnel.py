@@ -108,7 +108,7 @@ def test_only_a_relay_has_to_forward():
     machines = dict.fromkeys(NAMES, replace(CLEAN, firewall=captured("firewalld-2.5")))
     (finding,) = of_relays(replace(facts, machines=machines))
     assert (finding.host, finding.severity) == ("host1", Severity.ERROR)
-    assert finding.seen.endswith("passes on in the tunnel for host2, host3")
+    assert finding.seen.endswith("forwards in the tunnel for host2, host3")
     assert "--permanent --zone=trusted --change-interface=overweave0" in finding.fix
 
 

@@ -175,7 +175,7 @@ def test_vxlan_of_no_host_is_told_once():
         ("silent", "no answer", "a security group"),
         ("ECONNREFUSED", "refused", "a security group"),
         ("EHOSTUNREACH", "rejected on the path (EHOSTUNREACH)", "a security group"),
-        ("mute", "a connection that carries nothing", "a security group"),
+        ("mute", "the connection opens, but no data passes", "a security group"),
         ("E199", "E199", "a security group"),
         (
             "EPERM",

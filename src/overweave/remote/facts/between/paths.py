@@ -18,8 +18,8 @@ class Listen:
     reach the port, which is possible only at the advertised address.
 
     ``owners`` are the names of processes that should have the port. ``ping``: they may get a ping of
-    memberlist. A process with encrypted gossip would log that as an error. ``heard``: what comes for a UDP
-    port counts, whoever has it.
+    memberlist. A process with encrypted gossip would log that as an error. ``heard``: probes of a UDP
+    port count, whoever has it.
     """
 
     port: Port
@@ -46,6 +46,14 @@ class Travel:
     largest: int
     milliseconds: float | None = None
     error: str = ""
+
+    @property
+    def lost(self) -> int:
+        return max(0, self.sent - self.arrived)
+
+    @property
+    def loss(self) -> float:
+        return self.lost / self.sent
 
 
 @dataclass(frozen=True)
