@@ -34,8 +34,8 @@ def advice(
     # An interface with less than Ethernet's MTU is mostly a VPN's, which must not get more.
     if is_busy and all(d.mtu <= 1500 if d.tunnel else d.mtu == 1500 for d in result.devices.values()):
         larger = (
-            f"fewer, larger packets: if the switches support an MTU of {JUMBO}, give it to the interfaces, and "
-            f"run `fab deploy-overlay --mtu {JUMBO} --replace-network`"
+            f"fewer, larger packets: if the switches support an MTU of {JUMBO}, set it on the interfaces, "
+            f"and run `fab deploy-overlay --mtu {JUMBO} --replace-network`"
         )
         hosts[larger] = list(result.hosts)
     return tuple(Limit("advice", text, tuple(names)) for text, names in hosts.items())
