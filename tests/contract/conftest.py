@@ -140,7 +140,7 @@ def lab_store(lab_hosts):
     shown = issuer.file(Wanted(host.host.name, host.reached_at, consul.server_name(fleet.store)))
     host.do(change_script(write, consul.TLS, stdin=shown))
     made = consul.container(fleet.store, config)
-    host.engine.create_container("consul", made.spec)
+    host.engine.create_container("consul", made)
     store = ConsulHttp(
         lambda: host.stream("127.0.0.1", 8500), "Consul on host1", token=lambda: theirs.management
     )

@@ -234,7 +234,7 @@ def test_files_that_were_lost_are_made_anew_and_the_store_opens_to_them(deployed
 @pytest.mark.long
 def test_what_others_may_read_is_shut_again(deployed):
     deployed.do("host3", f"chmod 644 {ENVIRONMENT} {TLS}")
-    assert "others than root can read it" in deployed.fab("plan-overlay").out
+    assert "users other than root can read it" in deployed.fab("plan-overlay").out
     deployed.deploy().ok()
     assert deployed.do("host3", f"stat -c %a {ENVIRONMENT} {TLS}") == "600\n600\n"
 

@@ -13,19 +13,32 @@ DIFFERENT = "the hosts still differ from what is wanted"
 AGAIN = "run the same command again; if it stays so, see `journalctl -u docker` on the hosts"
 
 
+class NotConverged(OverweaveError):
+    """The last round has left something to do."""
+
+
 def converge(
     plan: Plan,
     carry_out: Callable[[Plan], object],
     plan_again: Callable[[], Plan],
     *,
+    confirm: Callable[[Plan], bool] = lambda plan: False,
     rounds: int = ROUNDS,
     left: str = DIFFERENT,
     hint: str = AGAIN,
 ) -> Plan:
-    """Returns all that was carried out. Raises `OverweaveError`, which says what is ``left``, if the plan
-    is not empty after the last round."""
+    """Returns all that was carried out. Raises `NotConverged`, which says what is ``left``, if the plan is
+    not empty after the last round.
+
+    ``confirm`` is called with each plan, and may raise to stop there. It returns whether a person had to
+    answer. That takes time, so the plan is made again, and carried out only if it is still the same.
+    """
     done = Plan()
     for _ in range(rounds):
+        while plan and confirm(plan):
+            confirmed, plan = plan, plan_again()
+            if plan == confirmed:
+                break
         if not plan:
             break
         carry_out(plan)
@@ -33,5 +46,5 @@ def converge(
         plan = plan_again()
     if plan:
         steps = "\n".join(f"    {step.host}: {step} ({step.why})" for step in plan.steps)
-        raise OverweaveError(f"after the changes {left}:\n{steps}", hint=hint)
+        raise NotConverged(f"after the changes {left}:\n{steps}", hint=hint)
     return done

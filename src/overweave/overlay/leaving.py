@@ -6,14 +6,15 @@ from collections.abc import Iterable, Mapping
 
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, Refused, refuse
 from overweave.core.findings import refusals
-from overweave.core.model import OWN_LABELS
+from overweave.core.model import ANCHOR_LABEL, OWN_LABELS, PROBE_LABEL
 from overweave.core.parallel import each
 from overweave.overlay.preflight.migration import under_way
 from overweave.remote.facts.attachments import Attachment
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
-from overweave.remote.steps import some
+from overweave.remote.steps import RemoveContainer, some
 
 from . import dead_engine
 from .doctor import examine
@@ -41,9 +42,19 @@ def users_on_overlays(live: Live, name: str) -> tuple[Attachment, ...]:
     )
 
 
-def on_overlays(users: Iterable[Attachment]) -> str:
-    """For messages: which container is on which overlay."""
-    return some(f"{a.container} ({a.network_name}{'' if a.running else ', stopped'})" for a in users)
+def in_use_by(users: Iterable[Attachment], name: str) -> list[Refused]:
+    """A refusal if there are any such containers."""
+    which = some(f"{a.container} ({a.network_name}{'' if a.running else ', stopped'})" for a in users)
+    hint = "move or remove them, or add --disconnect: they keep running without the overlay"
+    return (
+        [Refused(f"containers on this host use the overlay: {which}", host=name, hint=hint)] if which else []
+    )
+
+
+def remove_own_containers(host: HostFacts) -> list[RemoveContainer]:
+    """Remove the anchors, and probes that a proof has left."""
+    ours = (c for c in host.containers if {ANCHOR_LABEL, PROBE_LABEL} & c.labels.keys())
+    return [RemoveContainer(host.name, WHY, c.name) for c in ours]
 
 
 def engine_down(facts: FleetFacts, name: str) -> Refused:

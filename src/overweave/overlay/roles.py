@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Sequence
 
-from overweave.core.model import Host
+from overweave.core.errors import UsageError
+from overweave.core.model import Fleet, Host
 
 MANY_HOSTS = 10
 """A fleet of this size gets five servers, and two of them may fail at once."""
@@ -30,3 +31,10 @@ def spread(hosts: Sequence[Host], chosen: Collection[str], count: int) -> list[s
         added.append(best.name)
         zones[best.zone or best.name] += 1
     return added
+
+
+def check_host(fleet: Fleet, host: str) -> None:
+    """Raises `UsageError` unless the host is one of the fleet's."""
+    if host not in fleet.names:
+        given = ", ".join(fleet.names)
+        raise UsageError(f"{host} is not one of the hosts given", hint=f"the hosts given are {given}")

@@ -112,7 +112,7 @@ def test_where_nobody_knows_the_host_nothing_is_done(overlay):
 
 def test_a_row_to_somebody_who_has_the_address_by_now_stays(overlay):
     overlay.change(1, neighbours=(neighbour(2), neighbour(3, mac="02:42:0a:d3:00:99")))
-    (step,) = leave_cluster_store.rows_to(remaining.limited_to(overlay.live(), ("host1",)), GONE, "why")
+    (step,) = leave_cluster_store.entries_to(remaining.limited_to(overlay.live(), ("host1",)), GONE, "why")
     assert (step.drop_neighbours, step.drop_forwarding) == ((), (("02:42:0a:d3:00:04", GONE),))
 
 

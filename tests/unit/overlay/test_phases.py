@@ -22,7 +22,6 @@ LISTS = {
     "cluster store": cluster_store.PHASES,
     "cluster store that is down": cluster_store.PHASES_WHILE_STORE_IS_DOWN,
     "swarm": swarm.PHASES,
-    "swarm whose engines are down": swarm.PHASES_WHILE_ENGINES_ARE_DOWN,
 }
 MODULES = (
     store_teardown,

@@ -108,10 +108,10 @@ def test_a_nodes_certificate_that_is_not_renewed_is_told_with_the_day_of_its_end
         its = NodeCertificate(begins, begins + 90 * day, begins + (90 - left) * day)
         hosts[name] = replace(hosts[name], node_certificate=its)
     found = summarize(replace(facts, hosts=hosts))
-    assert found.store.endswith("3 of 3 nodes ready, the certificate of host2 ends on 2026-04-01")
+    assert found.store.endswith("3 of 3 nodes ready, the certificate of host2 expires on 2026-04-01")
     hosts["host3"] = replace(hosts["host3"], node_certificate=NodeCertificate(begins, begins, begins + day))
     found = summarize(replace(facts, hosts=hosts))
-    assert found.store.endswith("nodes ready, the certificate of host3 ended on 2026-01-01")
+    assert found.store.endswith("nodes ready, the certificate of host3 expired on 2026-01-01")
 
 
 def test_a_manager_that_is_down_is_told():

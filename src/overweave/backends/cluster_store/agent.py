@@ -56,8 +56,8 @@ def _find_container(host: HostFacts) -> Part | None:
 
 def can_tell(fleet: Fleet, host: HostFacts) -> bool:
     """Whether we can see if a host has a part of the store, and can run one there."""
-    running = isinstance(host.engine, Engine) and host.engine.running
-    return running or (not fleet.store.in_engine and bool(host.service.unit))
+
+    return host.running or (not fleet.store.in_engine and bool(host.service.unit))
 
 
 def find_our_part(host: HostFacts) -> Part | None:

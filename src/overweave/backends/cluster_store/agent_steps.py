@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from overweave.core.image_names import listed_name
-from overweave.core.model import CONTAINER, SERVICE, Fleet, spec_digest
+from overweave.core.model import CONTAINER, SERVICE, SPEC_LABEL, Fleet, spec_digest
 from overweave.core.render import render
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
@@ -22,7 +23,6 @@ from overweave.remote.steps import (
     Step,
 )
 from overweave.remote.stores import consul, etcd
-from overweave.remote.stores.common import StoreContainer
 
 from . import agent as store_agent
 
@@ -35,7 +35,7 @@ def run(fleet: Fleet, host: HostFacts, config: str, *, anew: bool) -> list[Step]
     if part is not None and part.run_as != wanted:
         why = f"it will run as a {wanted}"
         if wanted == SERVICE:
-            move = MoveStore(host.name, why, wanted, _image_to_remove(host))
+            move = MoveStore(host.name, why, wanted, next(iter(unused_images(host)), ""))
             return [move, _service(host, config, why, moved=True)]
         return [MoveStore(host.name, why, wanted), _container(fleet, host, config, why)]
     return _as_service(host, config, anew) if wanted == SERVICE else _as_container(fleet, host, config, anew)
@@ -43,25 +43,19 @@ def run(fleet: Fleet, host: HostFacts, config: str, *, anew: bool) -> list[Step]
 
 def _as_container(fleet: Fleet, host: HostFacts, config: str, anew: bool) -> list[Step]:
     part = store_agent.find_part(host)
-    if part is None or part.made_from != _spec(fleet, config).digest or anew:
-        why = "its settings have changed" if part else "the engines need a store"
+    why = "its settings have changed" if part else "the engines need a store"
+    step = _container(fleet, host, config, why)
+    if part is None or part.made_from != step.spec["Labels"][SPEC_LABEL] or anew:
         volume = etcd.VOLUME if fleet.store.in_etcd else consul.VOLUME
         new = () if volume in store_agent.store_volumes(host) else (volume,)
-        return [_container(fleet, host, config, why, replace=part is not None, new=new)]
+        return [replace(step, replace=part is not None, new_volumes=new)]
     return [] if part.running else [start(host.name, "it is stopped", CONTAINER, part.container)]
 
 
-def _spec(fleet: Fleet, config: str) -> StoreContainer:
+def _container(fleet: Fleet, host: HostFacts, config: str, why: str) -> RunContainer:
     if fleet.store.in_etcd:
-        return etcd.container(fleet.store, config)
-    return consul.container(fleet.store, config)
-
-
-def _container(
-    fleet: Fleet, host: HostFacts, config: str, why: str, *, replace: bool = False, new: tuple[str, ...] = ()
-) -> Step:
-    name = etcd.CONTAINER if fleet.store.in_etcd else consul.CONTAINER
-    return RunContainer(host.name, why, name, _spec(fleet, config).spec, replace, new)
+        return RunContainer(host.name, why, etcd.CONTAINER, etcd.container(fleet.store, config))
+    return RunContainer(host.name, why, consul.CONTAINER, consul.container(fleet.store, config))
 
 
 def _as_service(host: HostFacts, config: str, anew: bool) -> list[Step]:
@@ -95,21 +89,21 @@ def remove(host: HostFacts, why: str) -> list[Step]:
         steps.append(RemoveService(host.name, why, UNIT, UNIT_FILE, consul.DATA))
     if container := store_agent.our_container(host):
         steps.append(RemoveContainer(host.name, why, container))
-    # Only the note of a deployment says that a volume is ours.
+    # Only the record of a deployment says that a volume is ours.
     if host.before is not None:
         steps += [RemoveVolume(host.name, why, volume) for volume in store_agent.store_volumes(host)]
     return steps
 
 
-def _image_to_remove(host: HostFacts) -> str:
-    """The image of a host's container, if a deployment brought it and no other container uses it; else ""."""
-    engine = host.engine
-    container = engine.container(consul.CONTAINER) if isinstance(engine, Engine) else None
-    if container is None or host.before is None or not isinstance(engine, Engine):
-        return ""
-    image = listed_name(container.image)
-    used = {listed_name(c.image) for c in engine.containers if c.name != consul.CONTAINER}
-    return image if image in engine.images - host.before.images - used else ""
+def unused_images(host: HostFacts, *former: str) -> list[str]:
+    """Of the ``former`` images and that of Consul's container, those that a deployment brought and no other
+    container uses."""
+    if host.before is None or not isinstance(host.engine, Engine):
+        return []
+    own = (c.image for c in host.containers if c.name == consul.CONTAINER)
+    used = {listed_name(c.image) for c in host.containers if c.name != consul.CONTAINER}
+    unused = host.engine.images - host.before.images - used
+    return [image for image in dict.fromkeys(map(listed_name, (*former, *own))) if image in unused]
 
 
 def stopping(fleet: Fleet, hosts: Mapping[str, HostFacts], steps: Sequence[Step]) -> frozenset[str]:

@@ -10,15 +10,13 @@ from typing import TYPE_CHECKING
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE
 from overweave.core.engine_versions import version as version_of
 from overweave.core.errors import Refused, refuse
-from overweave.core.model import IMAGES, Batch, Fleet
-from overweave.core.store_protocols import KeyValue
+from overweave.core.model import IMAGES, Fleet
 from overweave.overlay.addresses import addresses
 from overweave.overlay.backend import Backend
 from overweave.overlay.session import Session
 from overweave.remote import certificates
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.steps import Plan
 
 from . import deploy, gather, placement
 from .connection import refuse_without_consul, store_client
@@ -36,6 +34,11 @@ PROVEN = "overweave/proven/"
 class ClusterStoreBackend(Backend):
     noun, scope = "store", "global"
     unique_names = True
+
+    gather_details = staticmethod(gather.gather_details)
+    gather = staticmethod(gather.gather)
+    plan_deploy = staticmethod(deploy.deployment)
+    store = staticmethod(store_client)
 
     @cached_property
     def checks(self) -> Checks:
@@ -60,12 +63,6 @@ class ClusterStoreBackend(Backend):
             fleet = replace(fleet, store=fleet.store.of_kind(fleet.backend))
         return placement.mark_servers(fleet, hosts)
 
-    def gather(self, session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
-        return gather.gather(session, hosts)
-
-    def gather_details(self, session: Session, facts: FleetFacts) -> FleetFacts:
-        return gather.gather_details(session, facts)
-
     def carries(self, host: HostFacts) -> bool:
         return host.uses_store
 
@@ -82,11 +79,7 @@ class ClusterStoreBackend(Backend):
         return [Refused(what, hint="`fab runbook.leave-cluster-store` moves the fleet to a swarm first")]
 
     def hides_networks(self, facts: FleetFacts) -> bool:
-        silent = facts.store is None or not facts.store.leader
-        return silent and any(host.uses_store for host in facts.hosts.values())
-
-    def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
-        return deploy.deployment(facts, batch=batch)
+        return not facts.led_store and any(host.uses_store for host in facts.hosts.values())
 
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> None:
         from .rotation import refuse_part
@@ -96,9 +89,6 @@ class ClusterStoreBackend(Backend):
         refuse_without_consul(session.fleet)
         refuse_part(facts)
         session.remember(replace(facts, next_ca=certificates.new_authority(certificates.now())))
-
-    def store(self, session: Session, at: str = "") -> KeyValue:
-        return store_client(session, at)
 
     def gossip_to_join(self, facts: FleetFacts) -> dict[str, str]:
         advertise, refused = addresses(facts)
@@ -111,7 +101,7 @@ class ClusterStoreBackend(Backend):
             store_client(session).put(PROVEN + session.fleet.network.name, value)
 
     def has_proof(self, session: Session, facts: FleetFacts, value: bytes) -> bool:
-        if facts.store is None or not facts.store.leader:
+        if not facts.led_store:
             return False
         return store_client(session).get(PROVEN + session.fleet.network.name) == value
 

@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from overweave.overlay.backend_checks import Added, Checks, Vnis
-from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.stores import consul
 
 if TYPE_CHECKING:
@@ -42,7 +41,7 @@ class ClusterStoreChecks(Checks):
             covered.gateway_bridges: (
                 store.kinds,
                 store.elsewhere,
-                store.ways_to_ports,
+                store.forwarding,
                 external_store.ours,
                 external_store.reached,
                 lost_records.records,
@@ -61,7 +60,7 @@ class ClusterStoreChecks(Checks):
         return {
             engines.running: (store.store, store.parts, store.registered, store.advertised),
             engines.threads: (gossip.whole, gossip.silent, store.forgotten),
-            forwarding.rows: (gossip.remembered, endpoints.stale, endpoints.unrecorded),
+            forwarding.entries: (gossip.remembered, endpoints.stale, endpoints.unrecorded),
             shared.gateways: (endpoints.unheld,),
             leftovers.namespaces: (
                 records.addresses,
@@ -100,14 +99,14 @@ class ClusterStoreChecks(Checks):
         return frozenset({"store"})
 
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
-        own = {str(a.ip) for host in facts.hosts.values() for i in host.interfaces.all for a in i.addresses}
+        own = facts.ipv4_addresses
         return sorted({node.rpartition(":")[0] for node in facts.store.nodes} - own) if facts.store else []
 
     def can_migrate(self, fleet: Fleet) -> bool:
         return not fleet.store.in_etcd
 
     def needs_boot_unit(self, host: HostFacts) -> bool:
-        return isinstance(host.unit, Unit) and bool(host.unit.drop_in)
+        return bool(host.drop_in)
 
     def with_records(self, session: Session, live: Live) -> Live:
         from .doctor import records

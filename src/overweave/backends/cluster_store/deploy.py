@@ -266,7 +266,7 @@ PHASES_WHILE_STORE_IS_DOWN = (start_engines_of_store,)
 """The other phases are planned when these engines run."""
 
 
-def deployment(facts: FleetFacts, *, batch: Batch = ALL_AT_ONCE) -> Plan:
+def deployment(facts: FleetFacts, batch: Batch = ALL_AT_ONCE) -> Plan:
     """The plan of what is missing."""
     planner = StorePlanner(facts, batch)
     return make_plan_of(PHASES_WHILE_STORE_IS_DOWN if planner.silent else PHASES, planner)

@@ -48,8 +48,8 @@ def gather(session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
         servers = {address for host in hosts.values() for address in placement.servers_known_to(host)}
         reached = {a for a in servers if any(host.interfaces.holding(a) for host in hosts.values())}
         session.miss_servers(servers - reached)
-    carriers = (*fleet.servers, *fleet.agents)
-    store_at = next((name for name in carriers if store_agent.our_part_runs(hosts[name])), "")
+    candidates = (*fleet.servers, *fleet.agents)
+    store_at = next((name for name in candidates if store_agent.our_part_runs(hosts[name])), "")
     facts = FleetFacts(fleet, hosts, store_at=store_at, next_ca=last.next_ca)
     if not fleet.store.external:
         facts = replace(facts, issuer=_issuer(last, hosts))
@@ -66,7 +66,7 @@ def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
         facts = replace(facts, external=_external(session, besides=facts.closed))
     if session.fleet.agents and not session.fleet.store.in_engine:
         facts = replace(facts, programs=_programs(session))
-    return replace(facts, remembered=remember(session, facts))
+    return replace(facts, remembered=remember(session, facts, unrecorded_on(facts)))
 
 
 def gather_for_store(session: Session) -> FleetFacts:
@@ -122,8 +122,8 @@ def _gather_cluster(session: Session, facts: FleetFacts) -> FleetFacts:
         return replace(facts, store=store(), views=views)
 
     def is_complete(answer: FleetFacts) -> bool:
-        store = answer.store
-        if store is None or not store.leader:
+        store = answer.led_store
+        if store is None:
             return True
         if has_credentials and not store.admits:
             # A server that has just started does not know all of its tokens yet.
@@ -164,10 +164,10 @@ def _gather_store(session: Session) -> StoreFacts | None:
     )
 
 
-def remember(session: Session, facts: FleetFacts) -> dict[str, Remembered]:
-    """What hosts know about overlays without a record in the store. Hosts that know of none are left out."""
+def remember(session: Session, facts: FleetFacts, names: Collection[str]) -> dict[str, Remembered]:
+    """What these hosts know about their overlays without the store."""
     return each(
-        unrecorded_on(facts),
+        names,
         lambda name: remembered.gather_remembered(session.hosts[name], facts.hosts[name]),
         cancel=session.cancel,
     ).all()

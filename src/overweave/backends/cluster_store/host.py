@@ -23,7 +23,6 @@ from overweave.remote.facts.credentials import (
     operator_of,
 )
 from overweave.remote.facts.docker_unit import Unit
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import AwaitLeader, RemoveFile, Step, WriteFile, WriteSecret
@@ -79,7 +78,6 @@ def configure(
 ) -> tuple[list[Step], list[Step]]:
     """The files to write, and the restart of the engine if it needs one."""
     assert isinstance(host.unit, Unit)
-    assert isinstance(host.engine, Engine)
     files = record_first_state(host)
     content = render(
         "docker.service.conf.j2", exec_start=host.unit.exec_start, flags=wanted, environment=ENVIRONMENT
@@ -90,28 +88,24 @@ def configure(
     elif host.unit.overridden_by and not host.unit.always_overridden:
         why = f"{basename(host.unit.overridden_by)} overrides the cluster flags"
         files.append(drop_in.write(host, host.unit, why, content))
-    why = ""
-    if not host.engine.running:
-        why = "the engine is down"
-    elif not set(wanted) <= set(host.unit.arguments):
-        why = "the running engine does not have the flags"
-    elif host.unit.drop_in != content:
-        why = "its unit changed"
-    elif facts.credentials and host.credentials.running != facts.credentials.engine:
-        why = "the running engine does not have its token for the store"
-    elif certificate and host.credentials.certificate != _shown_fingerprint(facts.fleet, certificate):
-        why = "the running engine does not have its certificate for the store"
-    elif store_is_new:
-        why = "its store is gone with all data, and it would go on with what it remembers of it"
-    elif host.unit.stray_threads:
-        why = (
-            f"threads of it are stuck in a network namespace that is gone: {host.unit.stray_threads} "
-            "(moby#39036)"
-        )
-    elif facts.store and facts.store.leader and advertise.node not in facts.store.nodes:
-        why = "the engine is not registered in the store"
-    elif facts.store and facts.store.leader and host.name not in facts.views:
-        why = "the engine takes no part in the gossip"
+    store = facts.led_store
+    reasons = {
+        "the engine is down": not host.running,
+        "the running engine does not have the flags": not set(wanted) <= set(host.unit.arguments),
+        "its unit changed": host.unit.drop_in != content,
+        "the running engine does not have its token for the store": (
+            facts.credentials and host.credentials.running != facts.credentials.engine
+        ),
+        "the running engine does not have its certificate for the store": (
+            certificate and host.credentials.certificate != _shown_fingerprint(facts.fleet, certificate)
+        ),
+        "its store is gone with all data, and it would go on with what it remembers of it": store_is_new,
+        f"threads of it are stuck in a network namespace that is gone: {host.unit.stray_threads} "
+        "(moby#39036)": host.unit.stray_threads,
+        "the engine is not registered in the store": store and advertise.node not in store.nodes,
+        "the engine takes no part in the gossip": store and host.name not in facts.views,
+    }
+    why = next((reason for reason, holds in reasons.items() if holds), "")
     if not why:
         return files, []
     steps: list[Step] = []
@@ -168,7 +162,7 @@ def certificate(facts: FleetFacts, host: HostFacts, address: str) -> Secret | No
         return None
     is_server = host.name in fleet.servers and not fleet.store.in_etcd
     server = consul.server_name(fleet.store) if is_server else ""
-    # Engines trust the authority that they read at their start, so a single server waits for them.
+    # Engines trust the CA that they read at their start, so a single server waits for them.
     later = fleet.https and fleet.servers == (host.name,) and not _all_show_ours(facts, besides=host.name)
     return facts.issuer.file(Wanted(host.name, address, server), later=later)
 
@@ -178,9 +172,9 @@ def write_certificate(fleet: Fleet, host: HostFacts, wanted: Secret | None) -> l
     current = host.credentials.files.get(consul.TLS)
     if wanted is None or (current == wanted and consul.TLS not in host.credentials.exposed):
         return []
-    why = "others than root can read it"
+    why = "users other than root can read it"
     if current is None:
-        why = "agents and engines know each other by certificates"
+        why = "agents and engines authenticate each other with certificates"
     elif current != wanted:
         same = fingerprint(current.reveal()) == fingerprint(wanted.reveal())
         why = "its CA differs from the fleet's" if same else "it needs another certificate"
@@ -215,7 +209,7 @@ def write_credentials(facts: FleetFacts, host: HostFacts, certificate: Secret | 
         if host.credentials.files.get(path) != text:
             why = "it is not what the fleet has" if exists else "only hosts that have it can use the store"
         elif path in host.credentials.exposed:
-            why = "others than root can read it"
+            why = "users other than root can read it"
         else:
             continue
         steps.append(WriteSecret(host.name, why, path, text, exists, new_folder=True))
@@ -224,11 +218,10 @@ def write_credentials(facts: FleetFacts, host: HostFacts, certificate: Secret | 
 
 def has_containers(host: HostFacts) -> bool:
     """Whether the host has containers besides the store's."""
-    containers = host.engine.containers if isinstance(host.engine, Engine) else ()
-    return any(c.name not in (consul.CONTAINER, etcd.CONTAINER) for c in containers)
+    return any(c.name not in (consul.CONTAINER, etcd.CONTAINER) for c in host.containers)
 
 
-def carries_nothing(host: HostFacts) -> bool:
+def has_no_store(host: HostFacts) -> bool:
     """Whether it is certain that a host has no store, and no data of one."""
     return host.running and store_agent.find_part(host) is None and not store_agent.has_data(host)
 
@@ -240,7 +233,7 @@ def _holds_other_secrets(facts: FleetFacts, host: HostFacts) -> bool:
 
 
 def _all_show_ours(facts: FleetFacts, *, besides: str) -> bool:
-    """Whether all running engines show the store a certificate of the fleet's authority."""
+    """Whether all running engines show the store a certificate of the fleet's CA."""
     assert facts.issuer is not None
     ours = facts.issuer.shown
     return all(

@@ -30,12 +30,15 @@ class Situation(Planner):
         """The address of each host."""
         return {name: advertise.address for name, advertise in self.advertise.items()}
 
+    def config(self, name: str) -> str:
+        return cluster_host.store_config(self.facts, self.advertise, name)
+
     @cached_property
     def store_is_new(self) -> bool:
         """Whether there is no store yet, or the store has lost its networks."""
         hosts = [self.facts.hosts[name] for name in self.fleet.servers]
         return networks_are_gone(self.facts) or (
-            bool(hosts) and all(cluster_host.carries_nothing(host) for host in hosts)
+            bool(hosts) and all(cluster_host.has_no_store(host) for host in hosts)
         )
 
     @property
@@ -46,8 +49,8 @@ class Situation(Planner):
         A store without its access control restarts all servers at once: servers with the gossip key and
         servers without it would not find each other.
         """
-        store = self.facts.store
-        return len(self.fleet.servers) > 1 and store is not None and bool(store.leader) and store.admits
+        store = self.facts.led_store
+        return len(self.fleet.servers) > 1 and store is not None and store.admits
 
     @property
     def stop_together(self) -> tuple[str, ...]:
@@ -128,7 +131,7 @@ def _files_and_restart(situation: Situation, name: str) -> tuple[list[Step], lis
         *remove_left_over_probes(host),
         *engine_files,
         *address_unit.update(fleet.host(name), host.address_unit),
-        *(_write_store_config(situation, name) if name in fleet.agents else ()),
+        *(cluster_host.write_store_config(host, situation.config(name)) if name in fleet.agents else ()),
         *cluster_host.write_credentials(facts, host, certificate),
     ]
     write_certificate = cluster_host.write_certificate(fleet, host, certificate)
@@ -139,25 +142,19 @@ def _files_and_restart(situation: Situation, name: str) -> tuple[list[Step], lis
     return [*files, *write_certificate], restart
 
 
-def _write_store_config(situation: Situation, name: str) -> list[Step]:
-    config = cluster_host.store_config(situation.facts, situation.advertise, name)
-    return cluster_host.write_store_config(situation.facts.hosts[name], config)
-
-
 def _run_and_wait(situation: Situation, name: str, *, restarts: bool) -> tuple[list[Step], list[Step]]:
     """The steps that run the host's part of the store, and the wait before the next phase. ``restarts``:
     whether its engine restarts."""
     fleet, facts = situation.fleet, situation.facts
     if name not in fleet.agents:
         return [], []
-    config = cluster_host.store_config(facts, situation.advertise, name)
-    run, wait = cluster_host.run_store(facts, facts.hosts[name], config)
+    run, wait = cluster_host.run_store(facts, facts.hosts[name], situation.config(name))
     if name not in fleet.servers:
         return run, []
     address = situation.peers[name]
     if facts.store and facts.store.members.get(name, address) != address:
         via = next((server for server in fleet.servers if server != name), name)
-        run = [MoveMember(name, "the others call it at the address that they know", via, address), *run]
+        run = [MoveMember(name, "the other servers still use its old address", via, address), *run]
     if situation.keeps_quorum and (run or restarts):
         return run, _wait_for_quorum(situation, name, run) or wait
     if restarts and not wait and fleet.store.in_engine and situation.store_is_new:
@@ -170,7 +167,7 @@ def _wait_for_quorum(situation: Situation, name: str, run: Sequence[Step]) -> li
     fleet, facts = situation.fleet, situation.facts
     others = tuple(server for server in fleet.servers if server != name)
     servers_now = tuple(n for n in fleet.servers if consul.is_server(facts.hosts[n].store_config))
-    why = "the next one stops only when this one has all"
+    why = "the next server stops only when this one has caught up"
     if any(isinstance(step, MoveStore) for step in run):
         return [AwaitAgent(name, why, others, votes=True)]
     if fleet.store.in_etcd:

@@ -13,13 +13,12 @@ from functools import cached_property
 from ipaddress import IPv4Address
 
 from overweave.core.errors import Refused
-from overweave.core.model import ANCHOR_LABEL, PROBE_LABEL
 from overweave.overlay import boot_unit
-from overweave.overlay.doctor.forwarding import NOBODYS
+from overweave.overlay.doctor.forwarding import FLOOD_MAC
 from overweave.overlay.doctor.places import Places, find
 from overweave.overlay.doctor.plan import plan_repair
 from overweave.overlay.images import forget_deployment
-from overweave.overlay.leaving import WHY, users_on_overlays
+from overweave.overlay.leaving import WHY, remove_own_containers, users_on_overlays
 from overweave.overlay.network import users_containers
 from overweave.overlay.phases import make_plan_of
 from overweave.remote.facts.attachments import Attachment
@@ -39,7 +38,6 @@ from overweave.remote.steps import (
     PassGate,
     Plan,
     PutKeys,
-    RemoveContainer,
     RestartEngine,
     Stage,
     Step,
@@ -77,7 +75,7 @@ def restore_leaving_host(live: Live, name: str) -> tuple[Stage, ...]:
         remove_anchor_and_probes,
         remove_store_and_configuration,
         wait_for_engine,
-        remove_images_and_notes,
+        remove_images_and_records,
     )
     return make_plan_of(phases, LeavingHost(live, name)).stages
 
@@ -91,7 +89,7 @@ def remove_traces(
         remove_registration,
         announce_removed_endpoints,
         disconnect_stale_endpoints,
-        remove_rows,
+        remove_fdb_entries,
     )
     return make_plan_of(phases, Traces(live, name, address, known, via, endpoints)).stages
 
@@ -131,10 +129,7 @@ def disconnect_containers(leaving: LeavingHost) -> Stage:
 
 def remove_anchor_and_probes(leaving: LeavingHost) -> Stage:
     """Remove the anchor, and probes that a proof has left."""
-    engine = leaving.host.engine
-    containers = engine.containers if isinstance(engine, Engine) else ()
-    ours = (c for c in containers if {ANCHOR_LABEL, PROBE_LABEL} & c.labels.keys())
-    return Stage("anchor and probes", tuple(RemoveContainer(leaving.name, WHY, c.name) for c in ours))
+    return Stage("anchor and probes", tuple(remove_own_containers(leaving.host)))
 
 
 def remove_store_and_configuration(leaving: LeavingHost) -> Stage:
@@ -150,13 +145,12 @@ def wait_for_engine(leaving: LeavingHost) -> Stage:
     disconnected = {a.container for a in leaving.users}
     running = users_containers(engine) if isinstance(engine, Engine) else ()
     others = tuple(container for container in running if container not in disconnected)
-    return Stage(
-        "gate", (PassGate("", "the engine restarts", (name,), {}, {}, {name: others}, started=True),)
-    )
+    gate = PassGate("", "the engine restarts", (name,), {}, {}, {name: others}, started=True)
+    return Stage("gate", (gate,))
 
 
-def remove_images_and_notes(leaving: LeavingHost) -> Stage:
-    """Remove the images that were brought along, and the note of how the host was."""
+def remove_images_and_records(leaving: LeavingHost) -> Stage:
+    """Remove the images that the deployment brought, and the record of the host's first state."""
     return Stage("what was brought along", tuple(forget_deployment(leaving.live.fleet, leaving.host)))
 
 
@@ -200,16 +194,11 @@ def remove_store_agent(traces: Traces) -> Stage:
 
 def remove_registration(traces: Traces) -> Stage:
     """Remove the engine's registration from the store."""
-    steps = (
-        PutKeys(
-            traces.via,
-            WHY,
-            f"remove the registration of the engine at {node}",
-            (KeyWrite(NODES + node, value, None),),
-        )
-        for node, value in sorted(traces.known.registered.items())
-        if node.rpartition(":")[0] == traces.address
-    )
+    steps = []
+    for node, value in sorted(traces.known.registered.items()):
+        if node.rpartition(":")[0] == traces.address:
+            what = f"remove the registration of the engine at {node}"
+            steps.append(PutKeys(traces.via, WHY, what, (KeyWrite(NODES + node, value, None),)))
     return Stage("registration", tuple(steps))
 
 
@@ -229,12 +218,11 @@ def announce_removed_endpoints(traces: Traces) -> Stage:
 
 def endpoints_to_announce(traces: Traces) -> tuple[Left, ...]:
     """The host's endpoints whose records make sense."""
-    networks = traces.live.records.networks if traces.live.records else {}
     return tuple(
         Left(traces.address, e.network, e.id, e.address, str(subnet.subnet.netmask), e.mac)
         for e in traces.endpoints
         if ID.fullmatch(e.id) and ID.fullmatch(e.network) and MAC.fullmatch(e.mac) and ipv4(e.address)
-        for subnet in networks[e.network].subnets
+        for subnet in traces.live.networks[e.network].subnets
         if IPv4Address(e.address) in subnet.subnet
     )
 
@@ -257,25 +245,25 @@ def _stale_at(live: Live, address: str) -> Places:
     return replace(places, stale=tuple(e for e in places.stale if e.locator == address))
 
 
-def remove_rows(traces: Traces) -> Stage:
-    """Remove the rows that lead to the host from all other hosts."""
+def remove_fdb_entries(traces: Traces) -> Stage:
+    """Remove the FDB and neighbour entries that lead to the host from all other hosts."""
     why = f"they lead to {traces.name}, which leaves"
-    return Stage("rows", tuple(rows_to(traces.live, traces.address, why)))
+    return Stage("rows", tuple(entries_to(traces.live, traces.address, why)))
 
 
-def rows_to(live: Live, address: str, why: str) -> list[MendRows]:
-    """Steps that delete every row that leads to this VTEP, on all hosts."""
+def entries_to(live: Live, address: str, why: str) -> list[MendRows]:
+    """Steps that delete every entry that leads to this VTEP, on all hosts."""
     steps = []
-    networks = live.records.networks.values() if live.records else ()
+    networks = live.networks.values()
     for host, seen in live.hosts.items():
         for name, space in seen.docker.items():
             network = next((n.name for n in networks if belongs(name, n.id)), name)
             for device in space.vxlans():
-                rows = [
-                    f for f in space.forwarding if f.device == device.name and f.vtep and f.mac != NOBODYS
+                fdb = [
+                    f for f in space.forwarding if f.device == device.name and f.vtep and f.mac != FLOOD_MAC
                 ]
-                leads = tuple((f.mac, f.vtep) for f in rows if f.vtep == address)
-                only_there = {mac for mac, _ in leads} - {f.mac for f in rows if f.vtep != address}
+                leads = tuple((f.mac, f.vtep) for f in fdb if f.vtep == address)
+                only_there = {mac for mac, _ in leads} - {f.mac for f in fdb if f.vtep != address}
                 neighbours = tuple(
                     n.address for n in space.neighbours if n.device == device.name and n.mac in only_there
                 )
@@ -297,7 +285,7 @@ def update_peers(live: Live) -> Stage:
 
 def settings_without_server(live: Live, address: str) -> Plan:
     """Removes a dead server from the other hosts' store settings, and lets another host take its place if
-    there is one. Empty if no list has it. See `preflight.changes_to_others`."""
+    there is one. Empty if no list has it. See `obstacles.changes_to_others`."""
     fleet = live.fleet
     lists = [consul.servers_of(host.store_config) for host in live.facts.hosts.values()]
     count = max((len(servers) for servers in lists if address in servers), default=0)

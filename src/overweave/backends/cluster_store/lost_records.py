@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator
 
 from overweave.core.findings import Finding, error
+from overweave.core.grouping import grouped
 from overweave.overlay.network import users_containers
 from overweave.remote.facts.attachments import Attachment
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import some
 
@@ -24,13 +24,13 @@ def unrecorded_on(facts: FleetFacts) -> dict[str, tuple[Attachment, ...]]:
     if networks is None or endpoints is None:
         return {}
     unrecorded = {}
-    for name, host in facts.hosts.items():
-        if not isinstance(host.engine, Engine) or host.engine.swarm:
+    for name, engine in facts.engines.items():
+        if engine.swarm:
             continue
-        listed = {network.id: network.scope for network in host.engine.networks}
+        listed = {network.id: network.scope for network in engine.networks}
         attachments = tuple(
             a
-            for a in host.engine.attachments
+            for a in engine.attachments
             if a.running
             and a.endpoint
             and (
@@ -47,8 +47,8 @@ def unrecorded_on(facts: FleetFacts) -> dict[str, tuple[Attachment, ...]]:
 
 def recorded(facts: FleetFacts) -> tuple[frozenset[str] | None, frozenset[str] | None]:
     """Ids of the networks and endpoints that the store has a record of; None while nobody knows."""
-    if facts.store is not None and facts.store.leader:
-        return facts.store.networks, facts.store.endpoints
+    if store := facts.led_store:
+        return store.networks, store.endpoints
     if facts.store is None and data_are_gone(facts):
         return frozenset(), frozenset()
     return None, None
@@ -57,13 +57,8 @@ def recorded(facts: FleetFacts) -> tuple[frozenset[str] | None, frozenset[str] |
 def data_are_gone(facts: FleetFacts) -> bool:
     """Whether no host has a part of the store, or data of it. False while the engine of the store's host is
     down, because nobody knows then."""
-    carrier = facts.hosts[facts.fleet.store_host.name].engine
-    return (
-        isinstance(carrier, Engine)
-        and carrier.running
-        and not any(
-            store_agent.find_part(host) or store_agent.has_data(host) for host in facts.hosts.values()
-        )
+    return facts.hosts[facts.fleet.store_host.name].running and not any(
+        store_agent.find_part(host) or store_agent.has_data(host) for host in facts.hosts.values()
     )
 
 
@@ -78,15 +73,18 @@ REBUILD = "`fab store-rebuild` writes what the hosts know"
 RESTORE = "`fab store-restore FILE` puts a backup back"
 
 
-def records(facts: FleetFacts) -> list[Finding]:
+def records(facts: FleetFacts) -> Iterator[Finding]:
     """Users' containers on overlays that the store has no record of, or no endpoint of theirs.
 
     Overweave's own containers don't count: they are recreated.
     """
     known, _ = recorded(facts)
-    findings = []
-    for id_, attachments in _by_network(facts, unrecorded_on(facts)).items():
-        users = [f"{a.container} on {host}" for host, a in attachments if a.container in _users(facts, host)]
+    for id_, attachments in grouped((a.network, (host, a)) for host, a in _confirmed(facts)).items():
+        users = [
+            f"{a.container} on {host}"
+            for host, a in attachments
+            if a.container in users_containers(facts.engines[host])
+        ]
         if not users:
             continue
         name = attachments[0][1].network_name
@@ -95,33 +93,21 @@ def records(facts: FleetFacts) -> list[Finding]:
             seen = f"the store is older than what runs: it has no endpoint of {some(users)} on {network}"
             matters = "other hosts don't know their names, and their addresses may be given away (moby#18841)"
             fix = f"{REBUILD}; or, if you have a newer one, {RESTORE}"
-            findings.append(error("store.older", seen, matters=matters, fix=fix))
+            yield error("store.older", seen, matters=matters, fix=fix)
         else:
             seen = f"the store has lost its data: it has no record of {network}, which {some(users)} "
             seen += "uses" if len(users) == 1 else "use"
             matters = "a new network would have another id, and these containers would stay on the old one"
-            findings.append(error("store.lost", seen, matters=matters, fix=f"{RESTORE}, or {REBUILD}"))
-    return findings
+            yield error("store.lost", seen, matters=matters, fix=f"{RESTORE}, or {REBUILD}")
 
 
-def _by_network(
-    facts: FleetFacts, suspects: Mapping[str, tuple[Attachment, ...]]
-) -> dict[str, list[tuple[str, Attachment]]]:
-    """The attachments that a second pass found, too, if there was one. When a container ends, the store
-    forgets it a moment before its engine lists it as ended."""
-    by_network: dict[str, list[tuple[str, Attachment]]] = {}
-    for host, attachments in suspects.items():
+def _confirmed(facts: FleetFacts) -> Iterator[tuple[str, Attachment]]:
+    """The unrecorded attachments that a second pass found, too, if there was one. When a container ends, the
+    store forgets it a moment before its engine lists it as ended."""
+    for host, attachments in unrecorded_on(facts).items():
         again = facts.remembered.get(host)
         remaining = None if again is None else {joined.endpoint for joined in again.joined}
-        for attachment in attachments:
-            if remaining is None or attachment.endpoint in remaining:
-                by_network.setdefault(attachment.network, []).append((host, attachment))
-    return by_network
-
-
-def _users(facts: FleetFacts, host: str) -> tuple[str, ...]:
-    engine = facts.hosts[host].engine
-    return users_containers(engine) if isinstance(engine, Engine) else ()
+        yield from ((host, a) for a in attachments if remaining is None or a.endpoint in remaining)
 
 
 def _vnis(facts: FleetFacts, network: str) -> str:

@@ -6,8 +6,7 @@ from overweave.core.errors import Refused
 from overweave.core.findings import refusals as as_errors
 from overweave.core.model import Fleet
 from overweave.overlay import plan as overlay_plan
-from overweave.overlay.leaving import engine_down, on_overlays, users_on_overlays
-from overweave.remote.facts.engine import Engine
+from overweave.overlay.leaving import engine_down, in_use_by, users_on_overlays
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import (
     CreateNetwork,
@@ -19,11 +18,11 @@ from overweave.remote.steps import (
 from overweave.remote.stores import consul, etcd
 
 from . import agent as store_agent
-from .placement import servers_known_to
+from .placement import all_known_servers
 from .preflight import store
 
 
-def carries_server(live: Live, name: str) -> bool:
+def _has_server(live: Live, name: str) -> bool:
     host = live.facts.hosts[name]
     ours = bool(host.store_config) or store_agent.find_our_part(host) is not None
     config = host.store_config
@@ -40,23 +39,13 @@ def obstacles(live: Live, name: str, address: str, *, disconnect: bool) -> list[
         return [no_store(name)]
     if others := unnamed_engines(live, name, address):
         return others
-    if carries_server(live, name):
+    if _has_server(live, name):
         return [server_on_host(live.fleet, name)]
-    engine = live.facts.hosts[name].engine
-    if not isinstance(engine, Engine):
+    if name not in live.facts.engines:
         return []
-    if not engine.running:
+    if not live.facts.hosts[name].running:
         return [engine_down(live.facts, name)]
-    users = users_on_overlays(live, name)
-    if users and not disconnect:
-        return [
-            Refused(
-                f"containers on this host use the overlay: {on_overlays(users)}",
-                host=name,
-                hint="move or remove them, or add --disconnect: they keep running without the overlay",
-            )
-        ]
-    return []
+    return [] if disconnect else in_use_by(users_on_overlays(live, name), name)
 
 
 def unnamed_engines(live: Live, name: str, address: str) -> list[Refused]:
@@ -64,15 +53,8 @@ def unnamed_engines(live: Live, name: str, address: str) -> list[Refused]:
     own = {*live.vteps.values(), *live.chosen.values(), address}
     nodes = live.records.nodes if live.records else frozenset[str]()
     others = sorted(node for node in nodes if node.rpartition(":")[0] not in {*own, ""})
-    if not others:
-        return []
-    return [
-        Refused(
-            f"other engines use this store: {some(others)}",
-            host=name,
-            hint="name all hosts of the overlay, so that traces of this host are removed from each of them",
-        )
-    ]
+    hint = "name all hosts of the overlay, so that traces of this host are removed from each of them"
+    return [Refused(f"other engines use this store: {some(others)}", host=name, hint=hint)] if others else []
 
 
 def moved_server(live: Live, name: str, address: str) -> list[Refused]:
@@ -120,7 +102,7 @@ def server_on_host(fleet: Fleet, name: str) -> Refused:
 def dead_etcd_server(live: Live, name: str, address: str) -> list[Refused]:
     """Refuses if the dead machine had a server of etcd: engines and servers know it by its address. ``live``
     describes the other hosts."""
-    servers = {server for host in live.facts.hosts.values() for server in servers_known_to(host)}
+    servers = all_known_servers(live.facts)
     if not live.fleet.store.in_etcd or address not in servers:
         return []
     return [

@@ -9,19 +9,23 @@ from dataclasses import replace
 from overweave.core.model import CONSUL, ETCD, Fleet
 from overweave.overlay.roles import default_servers, spread
 from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.stores import consul, etcd
 
 
 def servers_known_to(host: HostFacts) -> tuple[str, ...]:
     """The addresses of the store's servers, from the files of a host. Its engine may be down."""
-    text = host.unit.drop_in if isinstance(host.unit, Unit) else ""
-    if addresses := etcd.servers_of(text):
+    if addresses := etcd.servers_of(host.drop_in):
         return addresses
-    match = re.search(r"--cluster-store=consul://([0-9.]+):", text)
+    match = re.search(r"--cluster-store=consul://([0-9.]+):", host.drop_in)
     if match is None:
         return ()
     return consul.servers_of(host.store_config) or ((match[1],) if match[1] != consul.LOOPBACK else ())
+
+
+def all_known_servers(facts: FleetFacts) -> set[str]:
+    return {address for host in facts.hosts.values() for address in servers_known_to(host)}
 
 
 def kind_known_to(host: HostFacts) -> str:

@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from ipaddress import IPv4Address
+from typing import TypeVar
 
 from overweave.core.errors import Refused
 from overweave.core.model import Host
@@ -19,6 +20,8 @@ from overweave.remote.stores import consul
 
 from .placement import mark_servers
 
+T = TypeVar("T")
+
 
 def without_host(live: Live, names: Collection[str]) -> Live:
     """The fleet and its facts with these hosts only, as a deployment of them would see them."""
@@ -31,18 +34,12 @@ def without_host(live: Live, names: Collection[str]) -> Live:
 
 def limited_to(live: Live, names: Collection[str]) -> Live:
     """The facts of these hosts only."""
-    fleet_facts = live.facts
-    facts = replace(
-        fleet_facts,
-        hosts={name: host for name, host in fleet_facts.hosts.items() if name in names},
-        views={name: view for name, view in fleet_facts.views.items() if name in names},
-    )
-    return replace(
-        live,
-        facts=facts,
-        hosts={name: host for name, host in live.hosts.items() if name in names},
-        chosen={name: address for name, address in live.chosen.items() if name in names},
-    )
+
+    def only(by_host: Mapping[str, T]) -> dict[str, T]:
+        return {name: value for name, value in by_host.items() if name in names}
+
+    facts = replace(live.facts, hosts=only(live.facts.hosts), views=only(live.facts.views))
+    return replace(live, facts=facts, hosts=only(live.hosts), chosen=only(live.chosen))
 
 
 def without_engine(live: Live, address: str, held: Collection[str] = ()) -> Live:
@@ -69,7 +66,7 @@ def still_answers(live: Live, members: Sequence[Member], address: str) -> bool:
 
 def endpoints_at(live: Live, address: str) -> tuple[Endpoint, ...]:
     """The endpoints that the store records at this address."""
-    return tuple(e for e in (live.records.endpoints if live.records else ()) if e.locator == address)
+    return tuple(e for e in live.endpoints if e.locator == address)
 
 
 HINT = "give the address that the host had: --address ADDRESS"
@@ -80,28 +77,28 @@ def strangers(live: Live, members: Sequence[Member], among: Collection[str]) -> 
     ``among`` know them."""
     names_at: dict[str, set[str]] = {}
 
-    def note(address: str, name: str = "") -> None:
+    def add(address: str, name: str = "") -> None:
         if ipv4(address):
             names_at.setdefault(address, set()).update({name} - {""})
 
     for node in live.records.nodes if live.records else ():
-        note(node.rpartition(":")[0])
-    for endpoint in live.records.endpoints if live.records else ():
-        note(endpoint.locator)
+        add(node.rpartition(":")[0])
+    for endpoint in live.endpoints:
+        add(endpoint.locator)
     for name, view in live.facts.views.items():
         for heard in view.members if name in among else ():
-            note(str(heard.address), heard.name)
+            add(str(heard.address), heard.name)
     for member in members:
         if not member.gone:
-            note(member.address, member.name)
+            add(member.address, member.name)
     own = set[str]()
     for name in among:
         host = live.facts.hosts[name]
-        own |= {str(a.ip) for i in host.interfaces.all for a in i.addresses}
+        own |= host.ipv4_addresses
         for word in re.findall(r"\d{1,3}(?:\.\d{1,3}){3}", host.boot.files.get(UNIT_FILE, "")):
-            note(word)
+            add(word)
         for address in consul.servers_of(host.store_config):
-            note(address)
+            add(address)
     return {address: frozenset(names) for address, names in names_at.items() if address not in own}
 
 

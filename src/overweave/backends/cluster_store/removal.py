@@ -16,8 +16,6 @@ from overweave.overlay.addresses import addresses
 from overweave.overlay.backend_removal import Dead, Removal
 from overweave.overlay.leaving import gather_live
 from overweave.overlay.session import Session
-from overweave.remote.facts.docker_unit import Unit
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.networks import NONE_HERE
@@ -122,16 +120,6 @@ def store_agents(session: Session) -> Sequence[Member]:
     return () if session.fleet.store.in_etcd else store_facts.members(consul_client(session))
 
 
-def refuse_living_address(live: Live, name: str, address: str) -> None:
-    for other, host in live.facts.hosts.items():
-        if host.interfaces.holding(address):
-            raise Refused(
-                f"{address} belongs to {other}, which answers",
-                host=name,
-                hint="give the address that the dead host had: --address ADDRESS",
-            )
-
-
 def _others(session: Session, name: str) -> list[str]:
     return [other for other in session.fleet.names if other != name]
 
@@ -143,14 +131,15 @@ def _find_address(
     replaced = name in session.fleet.names
     strangers = remaining.strangers(live, known.members, _others(session, name))
     if replaced and is_deployed(live.facts, name):
-        own = {str(a.ip) for i in live.facts.hosts[name].interfaces.all for a in i.addresses}
+        own = live.facts.hosts[name].ipv4_addresses
         strangers = {address: names for address, names in strangers.items() if address not in own}
     return remaining.find_address(name, host, strangers, address, moved=replaced)
 
 
 def _refuse_to_forget(live: Live, others: Live, name: str, address: str) -> None:
     """``live`` includes the new machine if there is one; ``others`` are the hosts that stay."""
-    refuse_living_address(others, name, address)
+    if owner := others.facts.host_at(address):
+        raise Refused(f"{address} belongs to {owner}, which answers", host=name, hint=remaining.HINT)
     refuse(obstacles.unnamed_engines(live, name, address))
     refuse(obstacles.dead_etcd_server(others, name, address))
     new_machine = live.facts.hosts.get(name)
@@ -161,8 +150,7 @@ def _refuse_to_forget(live: Live, others: Live, name: str, address: str) -> None
 def is_deployed(facts: FleetFacts, name: str) -> bool:
     """Whether a deployment has left anything on the host."""
     host = facts.hosts[name]
-    drop_in = isinstance(host.unit, Unit) and bool(host.unit.drop_in)
-    return drop_in or host.before is not None or bool(host.boot.files) or bool(host.store_config)
+    return bool(host.drop_in or host.before or host.boot.files or host.store_config)
 
 
 def _await_silence(session: Session, live: Live, name: str, address: str) -> None:
@@ -192,7 +180,7 @@ OURS = ("overweave-anchor-", "overweave-probe-")
 
 
 def unreached(facts: FleetFacts, plan: Plan, ask: Callable[[str], EngineReader]) -> list[Refused]:
-    """As `in_use`, for containers that only the cluster store knows: an engine that died did not remove its
+    """Refuses for containers that only the cluster store knows: an engine that died did not remove its
     records. ``ask`` gives the engine of a host."""
     name = facts.fleet.network.name
     removed_by = next((s.host for s in plan.steps if isinstance(s, RemoveNetwork) and s.name == name), "")
@@ -207,12 +195,7 @@ def unreached(facts: FleetFacts, plan: Plan, ask: Callable[[str], EngineReader])
             elsewhere = {text(one["Name"]) for key, one in containers if key.startswith(NONE_HERE)}
     except EngineError:
         return []
-    here = {
-        c.name
-        for host in facts.hosts.values()
-        if isinstance(host.engine, Engine)
-        for c in host.engine.containers
-    }
+    here = {c.name for host in facts.hosts.values() for c in host.containers}
     left = sorted(container for container in elsewhere - here if not container.startswith(OURS))
     if not left:
         return []

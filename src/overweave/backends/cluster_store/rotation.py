@@ -1,4 +1,4 @@
-"""New secrets for the store: a gossip key, or a CA with all certificates."""
+"""New secrets for the store: the plan for a gossip key, and what prevents a new CA. Pure."""
 
 from __future__ import annotations
 
@@ -24,16 +24,12 @@ def gossip_key(facts: FleetFacts) -> Plan:
     Raises `Refused` if the store has no leader, or no key yet.
     """
     fleet = facts.fleet
-    store, credentials = facts.store, facts.credentials
-    if store is None or not store.leader:
+    store, credentials = facts.led_store, facts.credentials
+    if store is None:
         raise Refused(
             "the store has no leader, so its agents can't get a new key", hint="see `fab store-status`"
         )
-    if (
-        credentials is None
-        or not store.admits
-        or facts.hosts[fleet.store_host.name].credentials.known is None
-    ):
+    if credentials is None or not store.admits or not facts.hosts[fleet.store_host.name].credentials.known:
         raise Refused("the store has no gossip key yet", hint="run `fab deploy-overlay`, which creates one")
     new = replace(credentials, gossip=fresh().gossip)
     files = (

@@ -10,7 +10,7 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.gossip.islands import unseen
 
 from . import agent as store_agent
-from .placement import servers_known_to
+from .placement import all_known_servers
 
 
 class ClusterStatus(Status):
@@ -38,12 +38,12 @@ class ClusterStatus(Status):
         return f"{fleet.store.title} {where}, {leader if store.leader else 'no leader'}"
 
     def down(self, facts: FleetFacts) -> str:
-        if facts.store and facts.store.leader:
+        if facts.led_store:
             return ""
         return "the store has no leader" if facts.store else "the store does not answer"
 
     def is_led_elsewhere(self, facts: FleetFacts) -> bool:
-        known = {address for host in facts.hosts.values() for address in servers_known_to(host)}
+        known = all_known_servers(facts)
         silent = facts.store is None and not facts.fleet.store.external
         return silent and bool(known) and not known & own_addresses(facts)
 
@@ -65,10 +65,8 @@ def _describe_store_part(host: HostFacts) -> str:
 def _part_of_store(facts: FleetFacts, host: HostFacts) -> str:
     if (part := store_agent.find_our_part(host)) and not part.running:
         return "its part of the store is stopped"
-    if facts.store and facts.store.leader:
-        registered = {node.rpartition(":")[0] for node in facts.store.nodes}
-        if host.advertised not in registered:
-            return "the engine is not registered in the store"
+    if facts.led_store and host.advertised not in {node.rpartition(":")[0] for node in facts.led_store.nodes}:
+        return "the engine is not registered in the store"
     if facts.views and host.name not in facts.views:
         return "the engine is not in the gossip"
     return ""

@@ -1,4 +1,4 @@
-"""`fab store-status`: look at the servers, agents, engines and keys of the store."""
+"""`fab store-status`: gather the state of the servers, agents, engines and keys of the store."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.store import consul as store_facts
 from overweave.remote.facts.store import etcd as etcd_facts
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.consul import Agent, Member
 
 from .connection import consul_client, etcd_client, serving
 from .gather import gather_for_store
@@ -23,13 +22,13 @@ from .store_status import ConsulAnswers, EtcdAnswers, StoreState, summarize, sum
 def status(session: Session) -> StoreState:
     """The state of the store, as far as it answers. Changes nothing."""
     facts = gather_for_store(session)
-    kind: type[ConsulAnswers] | type[EtcdAnswers] = (
-        EtcdAnswers if session.fleet.store.in_etcd else ConsulAnswers
-    )
+    in_etcd = session.fleet.store.in_etcd
+    if facts.store is None:
+        return summarize_etcd(EtcdAnswers("")) if in_etcd else summarize(ConsulAnswers(""))
     issuer = facts.issuer
-    answers = kind(
-        store_at=serving(session) if facts.store else "",
-        leader=facts.store.leader if facts.store else "",
+    answers = (EtcdAnswers if in_etcd else ConsulAnswers)(
+        store_at=serving(session),
+        leader=facts.store.leader,
         certificates={host: file.expires for host, file in issuer.files.items()} if issuer else {},
         authority=issuer.authority.certificate.not_valid_after_utc if issuer and issuer.files else None,
         now=issuer.now if issuer else None,
@@ -40,8 +39,8 @@ def status(session: Session) -> StoreState:
         },
     )
     if isinstance(answers, EtcdAnswers):
-        return _etcd_state(session, facts, answers) if facts.store else summarize_etcd(EtcdAnswers(""))
-    return _consul_state(session, facts, answers) if facts.store else summarize(ConsulAnswers(""))
+        return _etcd_state(session, facts, answers)
+    return _consul_state(session, facts, answers)
 
 
 def _consul_state(session: Session, facts: FleetFacts, answers: ConsulAnswers) -> StoreState:
@@ -52,10 +51,12 @@ def _consul_state(session: Session, facts: FleetFacts, answers: ConsulAnswers) -
         return summarize(
             ConsulAnswers(answers.store_at, answers.leader, silent={answers.store_at: e.message})
         )
-    agents, silent = _ask_agents(session, facts, members)
-    answers = replace(
-        answers, members=members, agents={agent.id: agent for agent in agents.values()}, silent=silent
-    )
+    alive = (member.address for member in members if member.alive)
+    hosts = dict.fromkeys(n for a in alive for n, host in facts.hosts.items() if host.interfaces.holding(a))
+    asked = each(hosts, lambda name: store_facts.agent(consul_client(session, name)), cancel=session.cancel)
+    agents = {agent.id: agent for agent in asked.values.values()}
+    silent = {name: e.message for name, e in asked.errors.items()}
+    answers = replace(answers, members=members, agents=agents, silent=silent)
     if not answers.leader:
         return summarize(answers)
     # If the leader is lost between two questions, only these answers are missing.
@@ -95,29 +96,10 @@ def servers_of_etcd(
         address = next(member.client for member in members if member.id == id_)
         if not address:
             raise StoreError("it has never started")
-        server_host = next((n for n, host in facts.hosts.items() if host.interfaces.holding(address)), "")
+        server_host = facts.host_at(address)
         return etcd_facts.gather_server(
             etcd_client(session, server_host) if server_host else etcd_client(session, server=address)
         )
 
     outcome = each([member.id for member in members], ask, cancel=session.cancel)
-    answers: dict[str, etcd_facts.ServerState | str] = {
-        **outcome.values,
-        **{id_: e.message for id_, e in outcome.errors.items()},
-    }
-    return tuple((member, answers[member.id]) for member in members)
-
-
-def _ask_agents(
-    session: Session, facts: FleetFacts, members: tuple[Member, ...]
-) -> tuple[dict[str, Agent], dict[str, str]]:
-    """The agents on the fleet's hosts that answer, and why the others don't."""
-    hosts = {
-        name: member
-        for member in members
-        if member.alive
-        for name, host in facts.hosts.items()
-        if host.interfaces.holding(member.address)
-    }
-    outcome = each(hosts, lambda name: store_facts.agent(consul_client(session, name)), cancel=session.cancel)
-    return outcome.values, {name: e.message for name, e in outcome.errors.items()}
+    return tuple((m, outcome.values.get(m.id) or outcome.errors[m.id].message) for m in members)

@@ -4,7 +4,7 @@ Pure."""
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import KW_ONLY, dataclass, field, replace
 from datetime import datetime, timedelta
 
 from overweave.backends.cluster_store.backup.format import Network, networks_of
@@ -23,46 +23,44 @@ LEADERLESS = "the store has no leader: it accepts no writes, and no container ca
 
 
 @dataclass(frozen=True)
-class ConsulAnswers:
-    """What a Consul store answered. ``store_at``: the host whose agent answered, "" if no store runs.
-    ``agents``: what agents say about themselves, by id; ``silent``: hosts whose agent does not answer, with
-    the reason. ``engines``: the nodes that must be registered, by host. ``certificates``: when each host's
-    certificate ends, None if none works; ``authority``: when the authority's ends; ``now``: the time of the
-    look."""
+class Answers:
+    """What a store answered. ``store_at``: the host that was asked, "" if no store runs. ``engines``: the
+    nodes that must be registered, by host. ``certificates``: when each host's certificate expires, None if
+    none is valid; ``authority``: when the CA's does; ``now``: the time of the question."""
 
     store_at: str
     leader: str = ""
+    _: KW_ONLY
+    engines: Mapping[str, str] = field(default_factory=dict)
+    certificates: Mapping[str, datetime | None] = field(default_factory=dict)
+    authority: datetime | None = None
+    now: datetime | None = None
+
+
+@dataclass(frozen=True)
+class ConsulAnswers(Answers):
+    """``agents``: what agents say about themselves, by id; ``silent``: why others don't answer, by host."""
+
     peers: Sequence[Peer] = ()
     members: Sequence[Member] = ()
     agents: Mapping[str, Agent] = field(default_factory=dict)
     silent: Mapping[str, str] = field(default_factory=dict)
     leases: Sequence[Lease] = ()
     records: Records | None = None
-    engines: Mapping[str, str] = field(default_factory=dict)
-    certificates: Mapping[str, datetime | None] = field(default_factory=dict)
-    authority: datetime | None = None
-    now: datetime | None = None
 
 
 @dataclass(frozen=True)
-class EtcdAnswers:
-    """The same for a store in etcd. ``servers``: all its servers, each with its state or the reason why it
-    does not answer; ``silent``: why the server on ``store_at`` does not list them. ``keys``: those under
-    `records.ROOT`."""
+class EtcdAnswers(Answers):
+    """``servers``: all of them, each with its state or the reason why it does not answer; ``silent``: why the
+    server on ``store_at`` does not list them. ``keys``: those under `records.ROOT`."""
 
-    store_at: str
-    leader: str = ""
     servers: Sequence[tuple[etcd.Member, etcd.ServerState | str]] = ()
     silent: str = ""
     keys: Keys | None = None
-    engines: Mapping[str, str] = field(default_factory=dict)
-    certificates: Mapping[str, datetime | None] = field(default_factory=dict)
-    authority: datetime | None = None
-    now: datetime | None = None
 
 
 @dataclass(frozen=True)
-class Progress:
+class EtcdRaft:
     """Raft on a server of etcd, which does not say when it last heard from the leader."""
 
     state: str
@@ -82,7 +80,7 @@ class Server:
     voter: bool
     state: str
     version: str
-    raft: Raft | Progress | None
+    raft: Raft | EtcdRaft | None
 
 
 @dataclass(frozen=True)
@@ -100,7 +98,7 @@ class EngineState:
 
 @dataclass(frozen=True)
 class Certificate:
-    """``host`` is "" for the authority; ``ends`` is None if no certificate works."""
+    """``host`` is "" for the CA; ``ends`` is None if no certificate works."""
 
     host: str
     ends: datetime | None
@@ -136,34 +134,33 @@ def summarize(answers: ConsulAnswers) -> StoreState:
         answers,
         Store().title,
         _server_states(answers),
-        _engine_states(answers),
+        _engine_states(answers, {one.engine: (one.id, one.ttl) for one in answers.leases if one.engine}),
         answers.records,
         clients=tuple(m for m in answers.members if not m.server),
         others=sum(not lease.engine for lease in answers.leases),
     )
-    return replace(state, problems=tuple(_problems(state, answers)))
+    return replace(
+        state,
+        problems=tuple(_problems(state, answers.now, _of_consul(state, answers), "it holds no session for")),
+    )
 
 
 def summarize_etcd(answers: EtcdAnswers) -> StoreState:
-    nodes = {
-        key.removeprefix(NODES): entry
-        for key, entry in (answers.keys.kept if answers.keys else {}).items()
-        if key.startswith(NODES)
-    }
-    engines = tuple(
-        EngineState(host, node, "", _ttl(nodes[node].ttl) if node in nodes else "", node in nodes)
-        for host, node in _all_engines(answers.engines, nodes)
-    )
+    kept = answers.keys.kept if answers.keys else {}
+    ttls = {key.removeprefix(NODES): entry.ttl for key, entry in kept.items() if key.startswith(NODES)}
+    engines = _engine_states(answers, {n: ("", "" if ttl is None else f"{ttl}s") for n, ttl in ttls.items()})
     records = store_records.parse_records(answers.keys.tree) if answers.keys else None
     servers = tuple(
         _server(member, answer) for member, answer in sorted(answers.servers, key=lambda s: s[0].name)
     )
     state = _store_state(answers, "etcd", servers, engines, records)
-    return replace(state, problems=tuple(_problems_of_etcd(state, answers)))
+    return replace(
+        state, problems=tuple(_problems(state, answers.now, _of_etcd(state, answers), "there is no key for"))
+    )
 
 
 def _store_state(
-    answers: ConsulAnswers | EtcdAnswers,
+    answers: Answers,
     store: str,
     servers: tuple[Server, ...],
     engines: tuple[EngineState, ...],
@@ -191,10 +188,6 @@ def _store_state(
     )
 
 
-def _ttl(seconds: int | None) -> str:
-    return "" if seconds is None else f"{seconds}s"
-
-
 def _server(member: etcd.Member, answer: etcd.ServerState | str) -> Server:
     if isinstance(answer, str):
         return Server(member.name, member.address, False, True, "failed", "", None)
@@ -205,13 +198,14 @@ def _server(member: etcd.Member, answer: etcd.ServerState | str) -> Server:
         voter=True,
         state="alive" if answer.healthy else "unhealthy",
         version=answer.version,
-        raft=Progress(answer.state, answer.term, answer.commit_index),
+        raft=EtcdRaft(answer.state, answer.term, answer.commit_index),
     )
 
 
 def _server_states(answers: ConsulAnswers) -> tuple[Server, ...]:
     """The servers in raft's configuration. Without a leader that is unknown, and the gossip lists them."""
     by_id = {m.id: m for m in answers.members}
+    rafts = {id_: agent.raft for id_, agent in answers.agents.items()}
     servers = [
         Server(
             name=member.name if (member := by_id.get(peer.id)) else "",
@@ -220,45 +214,26 @@ def _server_states(answers: ConsulAnswers) -> tuple[Server, ...]:
             voter=peer.voter,
             state=member.state if member else "missing",
             version=member.version if member else "",
-            raft=agent.raft if (agent := answers.agents.get(peer.id)) else None,
+            raft=rafts.get(peer.id),
         )
         for peer in answers.peers
     ]
     known = {peer.id for peer in answers.peers}
     servers += [
-        Server(
-            m.name,
-            m.address,
-            False,
-            False,
-            m.state,
-            m.version,
-            agent.raft if (agent := answers.agents.get(m.id)) else None,
-        )
+        Server(m.name, m.address, False, False, m.state, m.version, rafts.get(m.id))
         for m in answers.members
         if m.server and m.id not in known and m.state != "left"
     ]
     return tuple(sorted(servers, key=lambda s: (s.name, s.address)))
 
 
-def _engine_states(answers: ConsulAnswers) -> tuple[EngineState, ...]:
-    leases = {lease.engine: lease for lease in answers.leases if lease.engine}
+def _engine_states(answers: Answers, registered: Mapping[str, tuple[str, str]]) -> tuple[EngineState, ...]:
+    """First the fleet's engines, then all others. ``registered`` has the session and the TTL of each node."""
+    hosts = {node: host for host, node in answers.engines.items()}
     return tuple(
-        EngineState(
-            host,
-            node,
-            leases[node].id if node in leases else "",
-            leases[node].ttl if node in leases else "",
-            node in leases,
-        )
-        for host, node in _all_engines(answers.engines, leases)
+        EngineState(hosts.get(node, ""), node, *registered.get(node, ("", "")), node in registered)
+        for node in dict.fromkeys([*hosts, *sorted(registered)])
     )
-
-
-def _all_engines(wanted: Mapping[str, str], registered: Iterable[str]) -> list[tuple[str, str]]:
-    """Host and node of each engine: first the fleet's, then all others that are registered."""
-    hosts = {node: host for host, node in wanted.items()}
-    return [(hosts.get(node, ""), node) for node in dict.fromkeys([*wanted.values(), *sorted(registered)])]
 
 
 def in_state(state: str) -> str:
@@ -266,12 +241,26 @@ def in_state(state: str) -> str:
     return "has failed" if state == "failed" else f"is {state}"
 
 
-def _problems(state: StoreState, answers: ConsulAnswers) -> Iterator[str]:
+def _problems(state: StoreState, now: datetime | None, own: Iterable[str], lacks: str) -> Iterator[str]:
+    """``own``: those of this kind of store. ``lacks`` says what an engine without a registration lacks."""
     if not state.store_at:
         yield NONE
         return
     if not state.leader:
         yield LEADERLESS
+    yield from own
+    for certificate in state.certificates:
+        name, ends = f"the certificate of {certificate.host or 'the CA'}", certificate.ends
+        if ends is None:
+            yield f"{name} is not valid"
+        elif now and ends <= now + timedelta(days=RENEW_DAYS):
+            yield f"{name} {'expired' if ends <= now else 'expires'} on {ends:%Y-%m-%d}"
+    for engine in state.engines if state.leader else ():
+        if engine.host and not engine.registered:
+            yield f"the engine of {engine.host} is not registered: {lacks} {engine.node}"
+
+
+def _of_consul(state: StoreState, answers: ConsulAnswers) -> Iterator[str]:
     for server in state.servers:
         name = server.name or server.address
         if server.state != "alive":
@@ -288,16 +277,9 @@ def _problems(state: StoreState, answers: ConsulAnswers) -> Iterator[str]:
             yield f"the agent on {member.name} {in_state(member.state)}"
     for host, why in sorted(answers.silent.items()):
         yield f"the agent on {host} does not answer: {why}"
-    yield from _expiring(state, answers.now)
-    yield from _unregistered(state, "it holds no session for {}")
 
 
-def _problems_of_etcd(state: StoreState, answers: EtcdAnswers) -> Iterator[str]:
-    if not state.store_at:
-        yield NONE
-        return
-    if not state.leader:
-        yield LEADERLESS
+def _of_etcd(state: StoreState, answers: EtcdAnswers) -> Iterator[str]:
     if answers.silent:
         yield f"the server on {answers.store_at} does not answer: {answers.silent}"
     for member, answer in answers.servers:
@@ -307,8 +289,6 @@ def _problems_of_etcd(state: StoreState, answers: EtcdAnswers) -> Iterator[str]:
         elif not answer.healthy:
             yield f"server {name} is unhealthy: it can't reach a quorum, or has raised an alarm"
     yield from _even(state)
-    yield from _expiring(state, answers.now)
-    yield from _unregistered(state, "there is no key for {}")
 
 
 def _even(state: StoreState) -> Iterator[str]:
@@ -317,22 +297,7 @@ def _even(state: StoreState) -> Iterator[str]:
         yield f"{voters} servers vote: they tolerate no more failures than {voters - 1}; use an odd number"
 
 
-def _expiring(state: StoreState, now: datetime | None) -> Iterator[str]:
-    for certificate in state.certificates:
-        name = f"the certificate of {certificate.host}" if certificate.host else "the certificate of the CA"
-        if certificate.ends is None:
-            yield f"{name} does not work"
-        elif now and certificate.ends <= now + timedelta(days=RENEW_DAYS):
-            yield f"{name} {'ended' if certificate.ends <= now else 'ends'} on {certificate.ends:%Y-%m-%d}"
-
-
-def _unregistered(state: StoreState, why: str) -> Iterator[str]:
-    for engine in state.engines if state.leader else ():
-        if engine.host and not engine.registered:
-            yield f"the engine of {engine.host} is not registered: {why.format(engine.node)}"
-
-
-def _late(raft: Raft | Progress | None) -> bool:
+def _late(raft: Raft | EtcdRaft | None) -> bool:
     if not isinstance(raft, Raft) or raft.state == "Leader":
         return False
     return raft.last_contact is None or raft.last_contact > LATE_SECONDS

@@ -8,7 +8,7 @@ from overweave.overlay.network import remove_anchors, remove_gateway_bridge, rem
 from overweave.overlay.phases import make_plan_of
 from overweave.overlay.restarts import restart
 from overweave.remote.facts.docker_unit import Unit
-from overweave.remote.facts.engine import Engine, NetworkFact
+from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan, RemoveFile, RemoveNetwork, Stage, Step
@@ -27,7 +27,7 @@ def teardown(facts: FleetFacts, *, alone: bool = False) -> Plan:
         remove_anchors_and_probes,
         *(() if alone else (remove_network,)),
         remove_store_and_configuration,
-        remove_images_and_notes,
+        remove_images_and_records,
     )
     return make_plan_of(phases, facts)
 
@@ -49,21 +49,20 @@ def remove_network(facts: FleetFacts) -> Stage:
 def remove_store_and_configuration(facts: FleetFacts) -> Stage:
     """Remove the store with its data, and restart the engines without it."""
     hosts = [] if _store_has_other_networks(facts) else facts.fleet.names
-    silent = facts.store is None or not facts.store.leader
+    silent = facts.led_store is None
     steps = (step for name in hosts for step in restore_host(facts.hosts[name], silent=silent))
     return Stage("store and configuration", tuple(steps))
 
 
-def remove_images_and_notes(facts: FleetFacts) -> Stage:
-    """Remove the images that were brought along, and the notes of how the hosts were."""
+def remove_images_and_records(facts: FleetFacts) -> Stage:
+    """Remove the images that the deployment brought, and the records of the hosts' first state."""
     hosts = [] if _store_has_other_networks(facts) else facts.fleet.names
     steps = (step for name in hosts for step in forget_deployment(facts.fleet, facts.hosts[name]))
     return Stage("what was brought along", tuple(steps))
 
 
 def _shared_networks(host: HostFacts) -> list[NetworkFact]:
-    networks = host.engine.networks if isinstance(host.engine, Engine) else ()
-    return [network for network in networks if network.driver == "overlay" and network.scope == "global"]
+    return [network for network in host.networks if network.driver == "overlay" and network.scope == "global"]
 
 
 def store_stays(facts: FleetFacts) -> bool:
@@ -80,7 +79,7 @@ def _store_has_other_networks(facts: FleetFacts) -> bool:
 
 
 def restore_host(host: HostFacts, *, silent: bool = False) -> list[Step]:
-    """Remove what a deployment made on one host, except containers on networks, images, and the note of how
+    """Remove what a deployment made on one host, except containers on networks, images, and the record of how
     the host was. While the store is ``silent``, the engine keeps the endpoints of removed containers on its
     bridge, until it has restarted."""
     bridge = remove_gateway_bridge(host, WHY)

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
 from functools import cached_property
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING
 
-from overweave.core.errors import Refused
-from overweave.core.model import VXLAN_PORT, Batch, Fleet
+from overweave.core.model import VXLAN_PORT, Batch
 from overweave.core.names import SWARM_NAMES, fits_swarm
-from overweave.overlay.addresses import Advertise
 from overweave.overlay.backend import Backend
 from overweave.overlay.free_subnets import swarm_pool
 from overweave.overlay.proof.again import SWARM_SETTLE_SECONDS
@@ -34,6 +31,15 @@ class SwarmBackend(Backend):
     settle_seconds = SWARM_SETTLE_SECONDS
     instead_of_store = "`fab status` shows its managers; each of them has the swarm's state"
 
+    assign_roles = staticmethod(managers.mark_managers)
+    roles_after = staticmethod(deploy.managed)
+    gather = staticmethod(gather.gather)
+    control_addresses = staticmethod(endpoints.control_addresses)
+    routers = staticmethod(endpoints.routers)
+    drained = staticmethod(nodes.drained)
+    refuse_containers = staticmethod(swarm_nodes.refused)
+    network_users = staticmethod(staying.by_swarm)
+
     @cached_property
     def checks(self) -> Checks:
         from .checks import SwarmChecks
@@ -52,15 +58,6 @@ class SwarmBackend(Backend):
 
         return SwarmRemoval()
 
-    def assign_roles(self, fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
-        return managers.mark_managers(fleet, hosts)
-
-    def roles_after(self, fleet: Fleet, plan: Plan) -> Fleet:
-        return deploy.managed(fleet, plan)
-
-    def gather(self, session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
-        return gather.gather(session, hosts)
-
     def carries(self, host: HostFacts) -> bool:
         return host.member.active
 
@@ -73,26 +70,11 @@ class SwarmBackend(Backend):
         port = next((member.port or VXLAN_PORT for member in members if member.cluster or member.port), 0)
         return port or facts.fleet.swarm.port
 
-    def control_addresses(self, facts: FleetFacts) -> dict[str, Advertise]:
-        return endpoints.control_addresses(facts)
-
-    def routers(self, facts: FleetFacts, *, control: bool = False) -> dict[str, str]:
-        return endpoints.routers(facts, control=control)
-
-    def drained(self, facts: FleetFacts) -> dict[str, str]:
-        return nodes.drained(facts)
-
     def reserved_subnets(self, facts: FleetFacts) -> list[IPv4Network]:
         return [IPv4Network(pool)] if (pool := swarm_pool(facts)) else []
 
-    def refuse_containers(self, facts: FleetFacts, hosts: Collection[str]) -> list[Refused]:
-        return swarm_nodes.refused(facts, hosts)
-
     def name_rule(self, network: str) -> str:
         return "" if fits_swarm(network) else SWARM_NAMES
-
-    def network_users(self, facts: FleetFacts, network: str) -> list[Refused]:
-        return staying.by_swarm(facts, network)
 
     def missing_network_hint(self, facts: FleetFacts) -> str:
         return "" if facts.swarm else "name a manager with -H, too: a worker lists only networks that it uses"

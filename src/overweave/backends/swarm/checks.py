@@ -9,7 +9,6 @@ from overweave.core.findings import Severity
 from overweave.core.model import ENCRYPTED
 from overweave.overlay.backend_checks import FIRST, Added, Checks, Vnis
 from overweave.remote.facts.between.report import Port
-from overweave.remote.facts.engine import Engine
 
 if TYPE_CHECKING:
     from overweave.core.model import Fleet
@@ -89,7 +88,7 @@ class SwarmChecks(Checks):
         return {name: (_of_manager(ports[name]),) for name in facts.fleet.managers}
 
     def vnis(self, facts: FleetFacts) -> Vnis:
-        if any(isinstance(h.engine, Engine) and h.engine.member.there for h in facts.hosts.values()):
+        if any(host.member.there for host in facts.hosts.values()):
             # A swarm keeps its port.
             return Vnis(FIRST_VNI)
         used = {device.port for machine in facts.machines.values() for device in machine.vxlans}
@@ -105,8 +104,7 @@ class SwarmChecks(Checks):
 
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
         own = {facts.node_id(name) for name in facts.fleet.names}
-        nodes = facts.swarm.nodes.values() if facts.swarm else ()
-        return sorted(node.name or node.id for node in nodes if node.id not in own)
+        return sorted(node.name or node.id for node in facts.nodes.values() if node.id not in own)
 
     def needs_boot_unit(self, host: HostFacts) -> bool:
         return bool(host.before)

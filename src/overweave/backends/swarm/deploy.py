@@ -7,7 +7,7 @@ engines gossip on port 7946 with the swarm's keys, and containers join an attach
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
 
 from overweave.core.engine_versions import version
@@ -29,7 +29,7 @@ from overweave.overlay.planner import (
     remove_old_network,
     run_anchors,
 )
-from overweave.remote.facts.engine import Engine, NetworkFact
+from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import Member, Node
 from overweave.remote.steps import (
@@ -43,10 +43,12 @@ from overweave.remote.steps import (
     RestartEngine,
     Stage,
     Step,
+    make_plan,
 )
 
 from . import nodes as swarm_nodes
 from .endpoints import control_addresses, manager_ports
+from .managers import active_managers, with_managers
 
 FIRST_WITH_INGRESS = (17, 5)
 """The first engines whose ingress network can be replaced."""
@@ -72,10 +74,10 @@ class SwarmPlanner(Planner):
     def lost_nodes(self) -> list[Node]:
         return swarm_nodes.lost_nodes(self.facts)
 
-    @property
+    @cached_property
     def manager_now(self) -> str:
         """A manager of the existing swarm; "" for none."""
-        return next((name for name, member in self.members.items() if member.active and member.manager), "")
+        return next(iter(active_managers(self.facts)), "")
 
     @cached_property
     def via(self) -> str:
@@ -137,12 +139,6 @@ class SwarmPlanner(Planner):
         return ChangeRole(demoted_by, "it is not one of the wanted managers", node, name, False)
 
 
-def start_stopped_engines(facts: FleetFacts) -> Stage:
-    """Start the engines that are down."""
-    down = [name for name, engine in facts.engines.items() if not engine.running]
-    return Stage("engines", tuple(RestartEngine(name, "the engine is down", ()) for name in down))
-
-
 def prepare_hosts(planner: SwarmPlanner) -> Stage:
     """Record how each host is now, and give it what it needs before it joins."""
     fleet, facts = planner.fleet, planner.facts
@@ -192,10 +188,8 @@ def begin_swarm(planner: SwarmPlanner) -> Stage:
 
 def _resize_ingress(planner: SwarmPlanner, first: str) -> list[Step]:
     """In a tunnel or over IPv6, full packets of the engines' own size don't fit."""
-    engine, over_ipv6 = planner.facts.hosts[first].engine, is_ipv6(planner.advertise[first].address)
-    if not (planner.fleet.tunnel or over_ipv6) or not isinstance(engine, Engine):
-        return []
-    if version(engine.version) < FIRST_WITH_INGRESS:
+    engine, over_ipv6 = planner.facts.engines[first], is_ipv6(planner.advertise[first].address)
+    if not (planner.fleet.tunnel or over_ipv6) or version(engine.version) < FIRST_WITH_INGRESS:
         return []
     why = "the header of IPv6 needs room" if over_ipv6 else "its packets have to fit into the tunnel"
     return [ResizeIngress(first, why, mtu_option(planner.facts, None))]
@@ -238,7 +232,7 @@ def change_autolock(planner: SwarmPlanner) -> Iterator[Stage]:
     wanted = planner.fleet.swarm.autolock
     swarm = planner.facts.swarm
     if wanted is not None and wanted != (swarm.cluster.autolock if swarm else False):
-        why = "keep that: `fab swarm-unlock-key FILE`" if wanted else "the inventory says so"
+        why = "save the key: `fab swarm-unlock-key FILE`" if wanted else "the inventory says so"
         yield Stage("lock of managers", (ChangeAutolock(planner.via, why, wanted),))
 
 
@@ -270,8 +264,6 @@ PHASES = (
     run_anchors,
     demote_managers,
 )
-PHASES_WHILE_ENGINES_ARE_DOWN = (start_stopped_engines,)
-"""The other phases are planned when all engines run."""
 
 
 def deployment(facts: FleetFacts) -> Plan:
@@ -280,12 +272,12 @@ def deployment(facts: FleetFacts) -> Plan:
 
 
 def start_engines(facts: FleetFacts) -> Plan:
-    """The start of engines that are down, which comes before everything else; empty if there are none."""
-    return make_plan_of(PHASES_WHILE_ENGINES_ARE_DOWN, facts)
+    """Start the engines that are down. The other phases are planned when all run."""
+    down = [name for name, engine in facts.engines.items() if not engine.running]
+    return make_plan(Stage("engines", tuple(RestartEngine(name, "the engine is down", ()) for name in down)))
 
 
 def managed(fleet: Fleet, plan: Plan) -> Fleet:
     """The fleet, with the hosts marked that join as managers by this plan."""
     joined = {step.host for step in plan.steps if isinstance(step, JoinSwarm) and step.manager}
-    hosts = tuple(replace(host, manager=host.manager or host.name in joined) for host in fleet.hosts)
-    return replace(fleet, hosts=hosts) if joined else fleet
+    return with_managers(fleet, joined) if joined else fleet

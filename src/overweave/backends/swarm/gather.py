@@ -9,7 +9,6 @@ from dataclasses import replace
 from overweave.core.errors import EngineError, Refused
 from overweave.overlay.gather import ask_until, gather_facts
 from overweave.overlay.session import Session
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm import contents as swarm_contents
@@ -30,9 +29,9 @@ def gather_for_swarm(session: Session) -> FleetFacts:
 
 def gather(session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
     """Ask one of the managers, and repeat that for some seconds while running nodes are not ready yet."""
-    engines = {n: e for n, host in hosts.items() if isinstance(e := host.engine, Engine) and e.running}
-    managers = [n for n, engine in engines.items() if engine.member.active and engine.member.manager]
-    running = {engine.member.node for engine in engines.values() if engine.member.active}
+    members = {name: host.member for name, host in hosts.items() if host.member.active}
+    managers = [name for name, member in members.items() if member.manager]
+    running = {member.node for member in members.values()}
 
     def ask() -> SwarmFacts | None:
         for name in managers:

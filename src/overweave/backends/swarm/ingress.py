@@ -7,7 +7,6 @@ and only a restart of the engine removes it then (moby, daemon/network.go: relea
 from __future__ import annotations
 
 from overweave.core.findings import Finding, error
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import READY
 
@@ -19,11 +18,10 @@ FIX = "`fab repair` restarts the engine, and asks first if containers stop with 
 
 def current(facts: FleetFacts) -> frozenset[str] | None:
     """The id of the swarm's ingress network, none if it has none. None if no manager can tell."""
-    engines = (host.engine for name, host in facts.hosts.items() if facts.manager((name,)))
-    managers = [engine for engine in engines if isinstance(engine, Engine)]
-    if not managers or facts.swarm is None or not facts.swarm.leader:
+    managers = [host for name, host in facts.hosts.items() if facts.manager((name,))]
+    if not managers or not facts.led_swarm:
         return None
-    return frozenset(n.id for engine in managers for n in engine.networks if n.is_ingress and not n.instance)
+    return frozenset(n.id for host in managers for n in host.networks if n.is_ingress and not n.instance)
 
 
 def left_over(facts: FleetFacts) -> list[Finding]:
@@ -32,9 +30,9 @@ def left_over(facts: FleetFacts) -> list[Finding]:
     findings = []
     for name, host in facts.hosts.items():
         node = facts.node(name)
-        if ids is None or node is None or node.state != READY or not isinstance(host.engine, Engine):
+        if ids is None or node is None or node.state != READY:
             continue
-        for network in host.engine.networks:
+        for network in host.networks:
             if network.is_ingress and network.id not in ids:
                 which = f"{network.name} (id {network.id[:12]})"
                 seen = f"its engine still has the ingress network {which}, which the swarm has removed"

@@ -5,16 +5,22 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import cached_property
 
-from overweave.core.errors import Refused
-from overweave.core.model import ANCHOR_LABEL, PROBE_LABEL
+from overweave.core.errors import Refused, refuse
+from overweave.core.model import ANCHOR_LABEL
 from overweave.overlay import address_unit, boot_unit
 from overweave.overlay.images import forget_deployment
-from overweave.overlay.leaving import WHY, engine_down, on_overlays, users_on_overlays
+from overweave.overlay.leaving import (
+    WHY,
+    engine_down,
+    in_use_by,
+    remove_own_containers,
+    users_on_overlays,
+)
 from overweave.overlay.network import remove_gateway_bridge
 from overweave.overlay.phases import make_plan_of
 from overweave.overlay.proof.noted import NOTES
 from overweave.remote.facts.attachments import Attachment
-from overweave.remote.facts.engine import SWARMS, Engine
+from overweave.remote.facts.engine import SWARMS
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts
@@ -23,16 +29,15 @@ from overweave.remote.steps import (
     LeaveNetwork,
     LeaveSwarm,
     Plan,
-    RemoveContainer,
     RemoveFile,
     RemoveNode,
     Stage,
     some,
 )
 
-from . import nodes as swarm_nodes
 from . import teardown as swarm_teardown
 from .managers import Succession, succession
+from .nodes import lost_nodes
 
 NO_LEADER = "the swarm has no leader, so no host can be removed from it"
 
@@ -48,12 +53,12 @@ def leave(live: Live, name: str, *, disconnect: bool) -> Plan:
         leave_swarm,
         remove_node,
         remove_bridge,
-        remove_images_and_notes,
+        remove_images_and_records,
     )
     host = live.facts.hosts[name]
-    if not isinstance(host.engine, Engine) or not host.engine.running:
+    if not host.running:
         raise engine_down(live.facts, name)
-    leaving = LeavingNode(live, name, host, host.engine)
+    leaving = LeavingNode(live, name, host)
     _refuse_to_leave(leaving, disconnect=disconnect)
     return make_plan_of(phases, leaving)
 
@@ -61,8 +66,8 @@ def leave(live: Live, name: str, *, disconnect: bool) -> Plan:
 def remove_dead(live: Live, name: str, address: str) -> tuple[Plan, str]:
     """Takes a dead host off the list of nodes; also returns its address. ``live`` describes the other hosts.
     The plan is empty if nobody knows the host. Raises `Refused`."""
-    swarm_facts = live.facts.swarm
-    if swarm_facts is None or not swarm_facts.leader:
+    swarm_facts = live.facts.led_swarm
+    if swarm_facts is None:
         raise Refused(NO_LEADER, host=name, hint="`fab doctor` shows what is wrong with the managers")
     node = _find_node(swarm_facts, name, address)
     if node is None:
@@ -108,7 +113,6 @@ class LeavingNode:
     live: Live
     name: str
     host: HostFacts
-    engine: Engine
     why: str = WHY
 
     @cached_property
@@ -124,11 +128,11 @@ class LeavingNode:
     def stays(self) -> bool:
         """Whether it was in the swarm before Overweave."""
         before = self.host.before
-        return self.engine.member.there and before is not None and before.swarm
+        return self.host.member.there and before is not None and before.swarm
 
     @property
     def leaves(self) -> bool:
-        return self.engine.member.there and not self.stays
+        return self.host.member.there and not self.stays
 
     @cached_property
     def node(self) -> Node | None:
@@ -138,13 +142,13 @@ class LeavingNode:
     @property
     def tasks(self) -> list[str]:
         """Running containers of services."""
-        return [c.name for c in self.engine.containers if SWARMS in c.labels and c.running]
+        return [c.name for c in self.host.containers if SWARMS in c.labels and c.running]
 
     @cached_property
     def users(self) -> list[Attachment]:
         """The users' containers on overlays, without those of services."""
-        of_services = {c.name for c in self.engine.containers if SWARMS in c.labels}
-        attachments = users_on_overlays(self.live, self.name) if self.engine.member.there else ()
+        of_services = {c.name for c in self.host.containers if SWARMS in c.labels}
+        attachments = users_on_overlays(self.live, self.name) if self.host.member.there else ()
         return [a for a in attachments if a.container not in of_services]
 
 
@@ -159,12 +163,7 @@ def _refuse_to_leave(leaving: LeavingNode, *, disconnect: bool) -> None:
             host=name,
             hint=f"to move them, run `docker node update --availability drain {called}` on a manager",
         )
-    if leaving.users and not disconnect:
-        raise Refused(
-            f"containers on this host use the overlay: {on_overlays(leaving.users)}",
-            host=name,
-            hint="move or remove them, or add --disconnect: they keep running without the overlay",
-        )
+    refuse([] if disconnect else in_use_by(leaving.users, name))
     if leaving.leaves and not leaving.manager:
         raise Refused(
             "none of the other hosts given is a manager of the swarm: without this one the overlay is lost",
@@ -182,15 +181,9 @@ def disconnect_containers(leaving: LeavingNode) -> Stage:
 
 def remove_anchor_and_probes(leaving: LeavingNode) -> Stage:
     """Remove the units for its boots, the anchor, and probes that a proof has left."""
-    ours = (c for c in leaving.engine.containers if {ANCHOR_LABEL, PROBE_LABEL} & c.labels.keys())
-    return Stage(
-        "anchor, probes and boot unit",
-        (
-            *boot_unit.remove(leaving.name, leaving.host.boot),
-            *address_unit.remove(leaving.name, leaving.host.address_unit),
-            *(RemoveContainer(leaving.name, WHY, c.name) for c in ours),
-        ),
-    )
+    name, host = leaving.name, leaving.host
+    units = (*boot_unit.remove(name, host.boot), *address_unit.remove(name, host.address_unit))
+    return Stage("anchor, probes and boot unit", (*units, *remove_own_containers(host)))
 
 
 def promote_successor(host: LeavingNode | DeadNode) -> Stage:
@@ -230,10 +223,10 @@ def remove_bridge(leaving: LeavingNode) -> Stage:
     return Stage("what the engine made", tuple(steps))
 
 
-def remove_images_and_notes(leaving: LeavingNode) -> Stage:
-    """Remove the images that were brought along, the notes of proofs, and the note of how the host was."""
+def remove_images_and_records(leaving: LeavingNode) -> Stage:
+    """Remove the deployment's images, and the records of proofs and of the host's first state."""
     fleet = leaving.live.fleet
-    anchored = (name for c in leaving.engine.containers if ANCHOR_LABEL in c.labels for name in c.networks)
+    anchored = (name for c in leaving.host.containers if ANCHOR_LABEL in c.labels for name in c.networks)
     proofs = (
         RemoveFile(leaving.name, WHY, f"{NOTES}/{network}", with_folder=True)
         for network in dict.fromkeys((fleet.network.name, *anchored))
@@ -253,9 +246,7 @@ def answers(swarm_facts: SwarmFacts | None, name: str, address: str) -> bool:
 def _node_of(live: Live, name: str) -> Node | None:
     """The host's node, or the one that it had before it left."""
     hostname = live.facts.hosts[name].identity.hostname
-    left = (
-        node for node in swarm_nodes.lost_nodes(live.facts) if node.name == hostname and node.state == "down"
-    )
+    left = (node for node in lost_nodes(live.facts) if node.name == hostname and node.state == "down")
     return live.facts.node(name) or (None if live.facts.node_id(name) else next(left, None))
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from overweave.core.errors import UsageError, refuse
+from overweave.core.errors import refuse
 from overweave.core.findings import Finding, error, refusals, warning
 from overweave.core.model import Fleet
 from overweave.overlay import changes, restarts
@@ -13,14 +13,14 @@ from overweave.overlay.gather import gather_facts
 from overweave.overlay.leaving import answering
 from overweave.overlay.network import users_containers
 from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.roles import default_servers
+from overweave.overlay.roles import check_host, default_servers
 from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm import nodes as swarm
-from overweave.remote.facts.swarm.nodes import REACHABLE, READY, Member, SwarmFacts
-from overweave.remote.steps import PassGate, Plan, Stage, Step, TakeOverSwarm, make_plan
+from overweave.remote.facts.swarm.nodes import REACHABLE, READY, SwarmFacts
+from overweave.remote.steps import PassGate, Plan, Stage, TakeOverSwarm, make_plan
 
 from .deploy import remove_node
 from .endpoints import manager_ports
@@ -46,11 +46,7 @@ def wanted(fleet: Fleet) -> Fleet:
 
 def make_recovery(session: Session, host: str) -> Planned:
     """Raises `Refused`, or `FleetError` with several of them, for everything that prevents the recovery."""
-    if host not in session.fleet.names:
-        raise UsageError(
-            f"{host} is not one of the hosts given",
-            hint=f"the hosts given are {', '.join(session.fleet.names)}",
-        )
+    check_host(session.fleet, host)
     facts = gather_for_swarm(session)
     if alone(facts, host):
         return Planned((), Plan())
@@ -79,15 +75,12 @@ def proven(session: Session, host: str, *, again: bool) -> Matrix:
     return changes.proven(session, gather_facts(session))
 
 
-ALONE = "too few managers are left for a quorum"
-
-
 def survivors(facts: FleetFacts) -> dict[str, str]:
     """Hosts whose engines run and are managers, with their addresses. A manager that restarts while there is
     no leader no longer calls itself one, but still lists itself among the managers."""
     managers, workers = {}, _workers(facts)
     for name in facts.fleet.names:
-        member = _member(facts, name)
+        member = facts.hosts[name].member
         is_listed = member.address in member.managers and member.address not in workers
         if member.there and (member.manager or is_listed):
             managers[name] = member.address
@@ -97,81 +90,54 @@ def survivors(facts: FleetFacts) -> dict[str, str]:
 def _workers(facts: FleetFacts) -> set[str]:
     """The addresses of hosts with a worker's certificate. One that was demoted just as the quorum was lost
     may still be listed as a manager, but never votes again."""
-    return {
-        _member(facts, name).address
-        for name, host in facts.hosts.items()
-        if host.node_certificate and not host.node_certificate.manager
-    }
+    hosts = facts.hosts.values()
+    return {h.member.address for h in hosts if h.node_certificate and not h.node_certificate.manager}
 
 
 def elsewhere(facts: FleetFacts) -> dict[str, int]:
     """The ports of the swarm's other managers by address, as the remaining ones know them."""
     left = survivors(facts)
-    known = {address: port for name in left for address, port in _member(facts, name).managers.items()}
+    known = {address: port for name in left for address, port in facts.hosts[name].member.managers.items()}
     return {address: known[address] for address in sorted(known.keys() - left.values())}
 
 
 def alone(facts: FleetFacts, host: str) -> bool:
     """Whether the host is the swarm's only manager and its leader, as after a recovery."""
-    swarm = facts.swarm
-    managers = [node for node in swarm.nodes.values() if node.manager] if swarm else []
-    return [(n.id, n.leader) for n in managers] == [(_member(facts, host).node, True)]
+    managers = [node for node in facts.nodes.values() if node.manager]
+    return [(n.id, n.leader) for n in managers] == [(facts.hosts[host].member.node, True)]
 
 
 def findings(facts: FleetFacts, host: str, answering: Collection[str], *, locks: bool) -> list[Finding]:
     """Errors prevent the recovery. ``answering``: addresses from `elsewhere` where a manager's port is open;
     ``locks``: the swarm has autolock."""
-    if facts.swarm is not None and facts.swarm.leader and _agree(facts.swarm):
-        return [
-            error(
-                "recover.leader",
-                f"the swarm has a leader, {facts.swarm.leader}: the quorum is not lost",
-                fix="to remove a manager that is gone: `fab remove-host HOST --dead`",
-            )
-        ]
+    if facts.led_swarm and _has_majority(facts.led_swarm):
+        seen = f"the swarm has a leader, {facts.led_swarm.leader}: the quorum is not lost"
+        fix = "to remove a manager that is gone: `fab remove-host HOST --dead`"
+        return [error("recover.leader", seen, fix=fix)]
     left = survivors(facts)
     if host not in left:
-        return [
-            error(
-                "recover.manager",
-                "no manager of a swarm runs on this host",
-                host=host,
-                matters="the recovery needs the state of a manager",
-                fix=f"name a manager: --from {' or '.join(left)}"
-                if left
-                else "start the engine of a manager: `systemctl start docker`",
-            )
-        ]
-    return [
-        *([_locks(host)] if locks else []),
-        *_down(facts),
-        *_others(facts, left, answering),
-    ]
+        seen, matters = "no manager of a swarm runs on this host", "the recovery needs the state of a manager"
+        start = "start the engine of a manager: `systemctl start docker`"
+        fix = f"name a manager: --from {' or '.join(left)}" if left else start
+        return [error("recover.manager", seen, matters=matters, fix=fix, host=host)]
+    return [*_of_hosts(facts, host, locks=locks), *_others(facts, left, answering)]
 
 
-def _locks(host: str) -> Finding:
-    return error(
-        "recover.autolock",
-        "this swarm has autolock, so no manager can go on alone",
-        host=host,
-        matters="the engine would start without the key and leave the swarm (measured on 20.10.5)",
-        fix="bring lost managers back; if you can't, run `docker swarm leave --force` on all hosts, then "
-        "`fab deploy-overlay`",
-    )
-
-
-def _down(facts: FleetFacts) -> Iterator[Finding]:
-    """An engine that is down can't be asked, and may be the manager that the others wait for."""
+def _of_hosts(facts: FleetFacts, host: str, *, locks: bool) -> Iterator[Finding]:
+    if locks:
+        yield error(
+            "recover.autolock",
+            "this swarm has autolock, so no manager can go on alone",
+            host=host,
+            matters="the engine would start without the key and leave the swarm (measured on 20.10.5)",
+            fix="bring lost managers back; if you can't, run `docker swarm leave --force` on all hosts, then "
+            "`fab deploy-overlay`",
+        )
     for name in facts.fleet.names:
-        engine = facts.hosts[name].engine
-        if not isinstance(engine, Engine) or not engine.running:
-            yield error(
-                "recover.down",
-                "the engine is down",
-                host=name,
-                matters="it may be the manager that the others wait for",
-                fix="start it: `systemctl start docker`; or leave the host out if it is gone for good",
-            )
+        if not facts.hosts[name].running:
+            matters = "it may be the manager that the others wait for"
+            fix = "start it: `systemctl start docker`; or leave the host out if it is gone for good"
+            yield error("recover.down", "the engine is down", matters=matters, fix=fix, host=name)
 
 
 def _others(facts: FleetFacts, left: dict[str, str], answering: Collection[str]) -> Iterator[Finding]:
@@ -208,17 +174,13 @@ def plan(facts: FleetFacts, host: str) -> Plan:
     containers keep running (measured).
 
     The host's own engine restarts its gossip under another name and does not announce the containers that
-    already ran. The other hosts lose their names and rows until this engine restarts (measured on 20.10.5;
-    moby#36860). An engine that came up without a leader has no running containers.
+    already ran. The other hosts lose their names and FDB entries until this engine restarts (measured on
+    20.10.5; moby#36860). An engine that came up without a leader has no running containers.
     """
-    engine = facts.hosts[host].engine
-    assert isinstance(engine, Engine)
-    again: tuple[Stage, ...] = ()
-    if engine.member.active:
-        again = restart(facts, host)
-    kept = facts.hosts[host].node_certificate
+    again = restart(facts, host) if facts.hosts[host].member.active else ()
+    why, kept = "too few managers are left for a quorum", facts.hosts[host].node_certificate
     at = survivors(facts)[host], manager_ports(facts)[host], kept.data_path if kept else ""
-    return make_plan(Stage("recovery", (TakeOverSwarm(host, ALONE, *at),)), *again)
+    return make_plan(Stage("recovery", (TakeOverSwarm(host, why, *at),)), *again)
 
 
 def restart(facts: FleetFacts, host: str) -> tuple[Stage, ...]:
@@ -232,24 +194,15 @@ def restart(facts: FleetFacts, host: str) -> tuple[Stage, ...]:
 
 def forgetting(facts: FleetFacts, gone: Collection[str]) -> Plan:
     """After the recovery: removes the nodes at addresses that are ``gone``."""
-    swarm = facts.swarm
-    assert swarm is not None
-    at = next(name for name in facts.fleet.names if _member(facts, name).manager)
-    ours = {_member(facts, name).node for name in facts.fleet.names}
-    nodes = [n for n in swarm.nodes.values() if n.address in gone and n.state != READY and n.id not in ours]
-    steps: list[Step] = [
-        step for node in nodes for step in remove_node(node, at, "the host is gone for good")
-    ]
+    at = next(name for name in facts.fleet.names if facts.hosts[name].member.manager)
+    ours = {facts.hosts[name].member.node for name in facts.fleet.names}
+    nodes = [n for n in facts.nodes.values() if n.address in gone and n.state != READY and n.id not in ours]
+    steps = (step for node in nodes for step in remove_node(node, at, "the host is gone for good"))
     return make_plan(Stage("nodes that are gone", tuple(steps)))
 
 
-def _agree(swarm: SwarmFacts) -> bool:
+def _has_majority(swarm: SwarmFacts) -> bool:
     """Whether a majority of the managers is reachable. A leader takes a while to notice that it has lost
     it."""
     managers = [node.manager for node in swarm.nodes.values() if node.manager]
     return managers.count(REACHABLE) > len(managers) // 2
-
-
-def _member(facts: FleetFacts, name: str) -> Member:
-    engine = facts.hosts[name].engine
-    return engine.member if isinstance(engine, Engine) and engine.running else Member()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
 from overweave.core.command import Secret
@@ -21,8 +21,7 @@ NOT_KEPT = "also name a manager that is not locked: only that one can give the k
 
 def locked_managers(facts: FleetFacts) -> list[str]:
     """Hosts whose managers wait for the key."""
-    engines = {name: facts.hosts[name].engine for name in facts.fleet.names}
-    return [n for n, e in engines.items() if isinstance(e, Engine) and e.member.state == LOCKED]
+    return [name for name in facts.fleet.names if facts.hosts[name].member.state == LOCKED]
 
 
 def plan_unlock(facts: FleetFacts, key: Secret | None = None) -> Plan:
@@ -61,9 +60,7 @@ def host_that_knows_key(facts: FleetFacts) -> str:
 
 def _unlocked_manager(facts: FleetFacts) -> str:
     """The host of a manager that is not locked, in a swarm with a leader; "" for none."""
-    if facts.swarm is None or not facts.swarm.leader:
-        return ""
-    return manager_of(facts)[0]
+    return manager_of(facts)[0] if facts.led_swarm else ""
 
 
 ASKED = "it was asked for"
@@ -82,17 +79,17 @@ def manager_of(facts: FleetFacts) -> tuple[str, SwarmFacts]:
             "the swarm has no leader: it can't be changed",
             hint="`fab doctor` shows what is wrong with the managers",
         )
-    reached = (
-        n
-        for n in facts.fleet.names
-        if (e := running_engine(facts, n)) and e.member.active and e.member.manager
-    )
-    return facts.manager(facts.fleet.names) or next(reached), swarm
+    return facts.manager(facts.fleet.names) or active_managers(facts)[0], swarm
 
 
-def running_engine(facts: FleetFacts, name: str) -> Engine | None:
-    engine = facts.hosts[name].engine
-    return engine if isinstance(engine, Engine) and engine.running else None
+def active_managers(facts: FleetFacts) -> list[str]:
+    """Hosts whose engines say that they are working managers."""
+    return [name for name in facts.fleet.names if (own := facts.hosts[name].member).active and own.manager]
+
+
+def with_managers(fleet: Fleet, names: Collection[str]) -> Fleet:
+    """The fleet with these hosts marked as managers, too."""
+    return replace(fleet, hosts=tuple(replace(h, manager=h.manager or h.name in names) for h in fleet.hosts))
 
 
 def mark_managers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
@@ -110,7 +107,7 @@ def mark_managers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
         wanted = wanted or (len(chosen) if has_swarm else default_servers(len(fleet.hosts)))
         chosen = chosen[:wanted] if fleet.swarm.managers else chosen
     chosen += spread(fleet.hosts, chosen, (wanted or 0) - len(chosen))
-    return replace(fleet, hosts=tuple(replace(h, manager=h.name in chosen) for h in fleet.hosts))
+    return with_managers(fleet, chosen)
 
 
 @dataclass(frozen=True)
@@ -137,11 +134,7 @@ def succession(facts: FleetFacts, leaving: Node | None, name: str) -> Succession
         return Succession()
     nodes = {other: node for other in facts.fleet.names if other != name and (node := facts.node(other))}
     managers = [other for other, node in nodes.items() if node.manager]
-    workers = [
-        other
-        for other, node in nodes.items()
-        if not node.manager and node.ready and running_engine(facts, other)
-    ]
+    workers = [n for n, node in nodes.items() if not node.manager and node.ready and facts.hosts[n].running]
     # One whose promotion has begun comes first, then one that the inventory wants.
     preferred = [other for other in workers if nodes[other].role == "manager"]
     preferred += [other for other in workers if facts.fleet.host(other).manager]

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from overweave.core.grouping import grouped
 from overweave.core.printable import one_line
-from overweave.remote.facts.engine import NOBODYS, Engine
+from overweave.remote.facts.engine import NOBODYS
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import ACTIVE, Node
@@ -14,7 +15,9 @@ def hosts_by_node(facts: FleetFacts) -> dict[str, str]:
     hosts = {node: name for name in facts.hosts if (node := facts.node_id(name))}
     for name, host in facts.hosts.items():
         if host.member.there and not host.member.node:
-            hosts |= {node.id: name for node in _nodes(facts) if node.id not in hosts and _is_at(node, host)}
+            hosts |= {
+                node.id: name for node in facts.nodes.values() if node.id not in hosts and _is_at(node, host)
+            }
     return hosts
 
 
@@ -22,9 +25,7 @@ def former_nodes(facts: FleetFacts) -> dict[str, list[Node]]:
     """The nodes that hosts were before they left the swarm or were reinstalled, the latest first. The
     managers call a node ready for some seconds after it has left, but its address shows which host it was."""
     now = hosts_by_node(facts)
-    by_hostname: dict[str, list[HostFacts]] = {}
-    for host in facts.hosts.values():
-        by_hostname.setdefault(host.identity.hostname, []).append(host)
+    by_hostname = grouped((host.identity.hostname, host) for host in facts.hosts.values())
     nodes_now = set(now.values())
 
     def host_of(node: Node) -> str:
@@ -37,11 +38,8 @@ def former_nodes(facts: FleetFacts) -> dict[str, list[Node]]:
         (host,) = namesakes
         return host.name if host.name not in nodes_now or _has_containers_of(facts, node, host) else ""
 
-    former: dict[str, list[Node]] = {}
-    for node in sorted(_nodes(facts), key=lambda node: -node.version):
-        if node.id not in now and (name := host_of(node)):
-            former.setdefault(name, []).append(node)
-    return former
+    latest_first = sorted(facts.nodes.values(), key=lambda node: -node.version)
+    return grouped((name, node) for node in latest_first if node.id not in now and (name := host_of(node)))
 
 
 def lost_nodes(facts: FleetFacts) -> list[Node]:
@@ -51,18 +49,14 @@ def lost_nodes(facts: FleetFacts) -> list[Node]:
 
 def _has_containers_of(facts: FleetFacts, node: Node, host: HostFacts) -> bool:
     contents = facts.swarm.contents if facts.swarm else None
-    here = {c.id for c in host.engine.containers} if isinstance(host.engine, Engine) else set()
+    here = {c.id for c in host.containers}
     return contents is not None and any(j.node == node.id and j.container in here for j in contents.joined)
 
 
 def foreign_nodes(facts: FleetFacts) -> list[Node]:
     """Nodes that are not hosts of the fleet, and never were."""
     known = {*hosts_by_node(facts), *(node.id for node in lost_nodes(facts))}
-    return [node for node in _nodes(facts) if node.id not in known]
-
-
-def _nodes(facts: FleetFacts) -> tuple[Node, ...]:
-    return tuple(facts.swarm.nodes.values()) if facts.swarm else ()
+    return [node for node in facts.nodes.values() if node.id not in known]
 
 
 def _is_at(node: Node, host: HostFacts) -> bool:
@@ -75,9 +69,9 @@ def drained(facts: FleetFacts) -> dict[str, str]:
     network = facts.fleet.network.name
     closed = {}
     for name in facts.fleet.names:
-        node, engine = facts.node(name), facts.hosts[name].engine
-        if node and node.availability != ACTIVE and isinstance(engine, Engine) and engine.running:
-            on_it = (c for c in engine.containers if network in c.networks)
+        node, host = facts.node(name), facts.hosts[name]
+        if node and node.availability != ACTIVE and host.running:
+            on_it = (c for c in host.containers if network in c.networks)
             if not any(c.running or not NOBODYS & c.labels.keys() for c in on_it):
                 closed[name] = one_line(node.availability, 40)
     return closed if len(facts.fleet.names) - len(closed) > 1 else {}

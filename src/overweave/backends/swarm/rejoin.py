@@ -1,6 +1,6 @@
-"""Leads a node out of its swarm and back in: for another address, or because it has lost its place. Pure.
+"""Makes a node leave its swarm and join again: for another address, or because it has lost its node. Pure.
 
-The host's note says what it had. So each phase sees what is left to do, wherever an earlier run stopped.
+A record on the host says what it had. So each phase sees what is left to do, wherever an earlier run stopped.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from overweave.remote.facts.before import REJOIN
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.swarm.nodes import ACTIVE, Member, Node
+from overweave.remote.facts.swarm.nodes import ACTIVE, Member
 from overweave.remote.facts.swarm.rejoin import Rejoin, Seats
 from overweave.remote.steps import (
     ChangeRole,
@@ -65,7 +65,7 @@ def rejoin(facts: FleetFacts, name: str, note: Rejoin, why: str = WHY) -> Plan:
         reconnect,
         finish,
     )
-    return make_plan_of(phases, Turn(facts, name, note, why))
+    return make_plan_of(phases, Rejoining(facts, name, note, why))
 
 
 def as_left(facts: FleetFacts, name: str, state: str = "pending") -> FleetFacts:
@@ -87,7 +87,7 @@ def make_note(facts: FleetFacts, name: str, seats: Seats) -> Rejoin:
     """Raises `Refused` unless the swarm keeps its leader without the host, and takes its containers back."""
     node = facts.node(name)
     if node is None or facts.swarm is None:
-        raise Refused("it is no node of this swarm", host=name, hint="`fab deploy-overlay` lets it join")
+        raise Refused("it is not a node of this swarm", host=name, hint="`fab deploy-overlay` lets it join")
     if original := clones(facts).get(name):
         raise Refused(describe_clone(original), host=name, hint=swarm_nodes.NEW_NODE)
     refuse(swarm_nodes.refused(facts, (name,) if seats else ()))
@@ -120,7 +120,7 @@ def _stand_in(facts: FleetFacts, name: str) -> str:
 
 
 @dataclass(frozen=True)
-class Turn:
+class Rejoining:
     facts: FleetFacts
     name: str
     note: Rejoin
@@ -136,11 +136,9 @@ class Turn:
 
     @cached_property
     def address(self) -> str:
-        return (
-            addresses(self.facts)[0][self.name].address
-            if self.is_back
-            else new_address(self.facts, self.name)
-        )
+        if self.is_back:
+            return addresses(self.facts)[0][self.name].address
+        return new_address(self.facts, self.name)
 
     @property
     def is_back(self) -> bool:
@@ -155,9 +153,8 @@ class Turn:
     def via(self) -> str:
         """The host that manages the swarm meanwhile. Raises `Refused` if none was named."""
         stand_in = hosts_by_node(self.facts).get(self.note.stand_in)
-        if via := stand_in or self.facts.manager(
-            self.facts.fleet.names, besides="" if self.is_back else self.name
-        ):
+        besides = "" if self.is_back else self.name
+        if via := stand_in or self.facts.manager(self.facts.fleet.names, besides=besides):
             return via
         raise Refused("no other manager was named", host=self.name, hint="name all hosts of the swarm")
 
@@ -170,90 +167,87 @@ class Turn:
         """Those of the host's containers, besides the overlay."""
         return sorted({n for seats in self.seats.values() for n in seats} - {self.facts.fleet.network.name})
 
-    def node(self, id_: str) -> Node | None:
-        return self.facts.swarm.nodes.get(id_) if self.facts.swarm else None
 
-
-def pull_images(turn: Turn) -> Stage:
+def pull_images(node: Rejoining) -> Stage:
     """Get the anchor's image while nothing has changed. A host that was never deployed lacks it."""
-    return Stage("images", tuple(provide_images(turn.facts.fleet, turn.host)))
+    return Stage("images", tuple(provide_images(node.facts.fleet, node.host)))
 
 
-def write_note(turn: Turn) -> Stage:
-    """Note on the host what it has in the swarm."""
-    write = WriteFile(turn.name, "a run that is interrupted goes on from it", REJOIN, turn.note.text())
-    return Stage("note", () if turn.host.rejoining else (write,))
+def write_note(node: Rejoining) -> Stage:
+    """Record on the host what it has in the swarm."""
+    write = WriteFile(node.name, "an interrupted run resumes from it", REJOIN, node.note.text())
+    return Stage("note", () if node.host.rejoining else (write,))
 
 
-def hand_over(turn: Turn) -> Iterator[Stage]:
+def hand_over(node: Rejoining) -> Iterator[Stage]:
     """Let others manage the swarm. A manager that just left would still count for the majority."""
-    if (stand_in := turn.node(turn.note.stand_in)) and not stand_in.manager:
+    if (stand_in := node.facts.nodes.get(node.note.stand_in)) and not stand_in.manager:
         why = "the swarm needs a manager meanwhile"
-        yield Stage("stand-in", (ChangeRole(turn.name, why, stand_in.id, turn.via, True),))
-    if (old := turn.node(turn.note.node)) and old.manager:
-        yield Stage("fewer managers", (ChangeRole(turn.via, turn.why, old.id, turn.name, False),))
+        yield Stage("stand-in", (ChangeRole(node.name, why, stand_in.id, node.via, True),))
+    if (old := node.facts.nodes.get(node.note.node)) and old.manager:
+        yield Stage("fewer managers", (ChangeRole(node.via, node.why, old.id, node.name, False),))
 
 
-def leave(turn: Turn) -> Stage:
+def leave(node: Rejoining) -> Stage:
     """Leave the swarm. The engine takes its containers off the swarm's networks, and lets them run."""
-    return Stage("leave", () if turn.has_left else (LeaveSwarm(turn.name, turn.why),))
+    return Stage("leave", () if node.has_left else (LeaveSwarm(node.name, node.why),))
 
 
-def change_tunnel(turn: Turn) -> tuple[Stage, ...]:
+def change_tunnel(node: Rejoining) -> tuple[Stage, ...]:
     """Let the new address through the tunnel, if there is one."""
-    return install(turn.facts).stages + update_routes(turn.facts).stages
+    return install(node.facts).stages + update_routes(node.facts).stages
 
 
-def join(turn: Turn) -> Stage:
+def join(node: Rejoining) -> Stage:
     """Join with the new address, in the role and with the labels of before."""
-    name, note, manager = turn.name, turn.note, turn.facts.hosts[turn.via].member
+    name, note, manager = node.name, node.note, node.facts.hosts[node.via].member
     steps: list[Step] = [
-        *boot_unit.install(name, turn.host.boot, turn.address, {}),
-        *address_unit.update(turn.facts.fleet.host(name), turn.host.address_unit, turn.address),
+        *boot_unit.install(name, node.host.boot, node.address, {}),
+        *address_unit.update(node.facts.fleet.host(name), node.host.address_unit, node.address),
     ]
-    if not turn.is_back:
-        ports, control = manager_ports(turn.facts), control_addresses(as_left(turn.facts, name))[name].address
-        remotes = (with_port(manager.address, ports[turn.via]),)
-        how = note.manager, ports[name], turn.address, note.availability
-        steps.append(JoinSwarm(name, turn.why, control, turn.via, remotes, *how))
+    if not node.is_back:
+        ports, control = manager_ports(node.facts), control_addresses(as_left(node.facts, name))[name].address
+        remotes = (with_port(manager.address, ports[node.via]),)
+        how = note.manager, ports[name], node.address, note.availability
+        steps.append(JoinSwarm(name, node.why, control, node.via, remotes, *how))
     if note.labels:
-        steps.append(LabelNode(name, "services may be placed by them", turn.via, note.labels))
+        steps.append(LabelNode(name, "services may be placed by them", node.via, note.labels))
     return Stage("join", tuple(steps))
 
 
-def run_anchor(turn: Turn) -> Stage:
+def run_anchor(node: Rejoining) -> Stage:
     """Run a new anchor while the old node still holds the addresses of the host's containers. Otherwise the
     anchor, or the node's load balancer that comes with it, may get one of them."""
-    is_open = turn.note.availability == ACTIVE
-    anchors = anchor.anchors(turn.facts, gone=False, anew=not turn.is_back) if is_open else []
-    networks = turn.other_networks if turn.node(turn.note.node) else ()
+    is_open = node.note.availability == ACTIVE
+    anchors = anchor.anchors(node.facts, gone=False, anew=not node.is_back) if is_open else []
+    networks = node.other_networks if node.facts.nodes.get(node.note.node) else ()
     why = "the node takes an address there before its containers do"
-    visits = (ConnectContainer(turn.name, why, turn.anchor, network) for network in networks)
-    return Stage("anchor", (*(step for step in anchors if step.host == turn.name), *visits))
+    visits = (ConnectContainer(node.name, why, node.anchor, network) for network in networks)
+    return Stage("anchor", (*(step for step in anchors if step.host == node.name), *visits))
 
 
-def remove_old_node(turn: Turn) -> Stage:
+def remove_old_node(node: Rejoining) -> Stage:
     """Remove the node that the host was, which frees the addresses of its containers."""
-    old = turn.node(turn.note.node)
-    return Stage("old node", tuple(remove_node(replace(old, manager=""), turn.via)) if old else ())
+    old = node.facts.nodes.get(node.note.node)
+    return Stage("old node", tuple(remove_node(replace(old, manager=""), node.via)) if old else ())
 
 
-def reconnect(turn: Turn) -> Stage:
+def reconnect(node: Rejoining) -> Stage:
     """Connect the users' containers, with their addresses and aliases."""
     steps = (
-        ReconnectContainer(turn.name, "it was there before", container, network, settings)
-        for container, seats in turn.seats.items()
+        ReconnectContainer(node.name, "it was there before", container, network, settings)
+        for container, seats in node.seats.items()
         for network, settings in seats.items()
     )
     back = (
-        LeaveNetwork(turn.name, "the containers are there", turn.anchor, n, n) for n in turn.other_networks
+        LeaveNetwork(node.name, "the containers are there", node.anchor, n, n) for n in node.other_networks
     )
-    boot = [FinishBoot(turn.name, "it may have booted without its swarm")] if turn.note.node else []
+    boot = [FinishBoot(node.name, "it may have booted without its swarm")] if node.note.node else []
     return Stage("containers", (*steps, *back, *boot))
 
 
-def finish(turn: Turn) -> Stage:
+def finish(node: Rejoining) -> Stage:
     """Make the stand-in a worker again, and remove the note."""
-    name, stand_in = turn.name, turn.note.stand_in
-    demote = [ChangeRole(name, "it was one before", stand_in, turn.via, False)] if stand_in else []
+    name, stand_in = node.name, node.note.stand_in
+    demote = [ChangeRole(name, "it was a worker before", stand_in, node.via, False)] if stand_in else []
     return Stage("end", (*demote, RemoveFile(name, "the host is back", REJOIN)))

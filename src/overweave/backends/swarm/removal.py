@@ -26,10 +26,9 @@ from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
 from overweave.remote.steps import ChangeRole, Plan, RemoveNode
 
-from . import leave as leave_swarm
-from . import lost_quorum, replace_address, staying, teardown
+from . import leave, lost_quorum, replace_address, staying, teardown
 from .deploy import start_engines
-from .managers import locked_managers, promoted
+from .managers import locked_managers, promoted, with_managers
 from .nodes import foreign_nodes
 from .staying import joined_by_deployment
 
@@ -43,24 +42,21 @@ class SwarmRemoval(Removal):
     def plan_leave(
         self, session: Session, live: Live, name: str, address: str, *, disconnect: bool
     ) -> tuple[Plan, str]:
-        return leave_swarm.leave(live, name, disconnect=disconnect), address
+        return leave.leave(live, name, disconnect=disconnect), address
 
     def plan_forget(
         self, session: Session, live: Live, name: str, host: Host | None, address: str
     ) -> tuple[Plan, str]:
         # Managers know a host by the address that it advertises, which may differ from the one for ssh.
-        listed = {node.address for node in live.facts.swarm.nodes.values()} if live.facts.swarm else set()
+        listed = {node.address for node in live.facts.nodes.values()}
         reached = host.access.address if host and name not in session.fleet.names else ""
         address = ip(address or (reached if reached in listed else ""))
-        if leave_swarm.answers(live.facts.swarm, name, address):
+        if leave.answers(live.facts.swarm, name, address):
             live = _await_down(session, live, name, address)
-        return leave_swarm.remove_dead(live, name, address)
+        return leave.remove_dead(live, name, address)
 
     def roles_after(self, fleet: Fleet, plan: Plan) -> Fleet:
-        new = promoted(plan)
-        return replace(
-            fleet, hosts=tuple(replace(h, manager=h.manager or h.name in new) for h in fleet.hosts)
-        )
+        return with_managers(fleet, promoted(plan))
 
     def facts_after(self, facts: FleetFacts, plan: Plan) -> FleetFacts:
         if facts.swarm is None:
@@ -73,8 +69,7 @@ class SwarmRemoval(Removal):
         if fleet.swarm.managers or not any(isinstance(step, ChangeRole) for step in plan.steps):
             return fleet
         # The old machine was a manager, and the swarm would have one too few.
-        hosts = tuple(replace(host, manager=host.manager or host.name == name) for host in fleet.hosts)
-        return replace(fleet, hosts=hosts)
+        return with_managers(fleet, [name])
 
     def prepare_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
         return start_engines(facts)
@@ -84,7 +79,7 @@ class SwarmRemoval(Removal):
         return teardown.teardown(facts)
 
     def absent(self, facts: FleetFacts) -> dict[str, int]:
-        if facts.swarm and facts.swarm.leader:
+        if facts.led_swarm:
             return {node.address: GOSSIP_PORT for node in foreign_nodes(facts) if not node.ready}
         return {a: port for host in facts.hosts.values() for a, port in host.member.managers.items()}
 
@@ -93,7 +88,7 @@ class SwarmRemoval(Removal):
         that, nobody knows what users have in it."""
         if locked_managers(facts) or start_engines(facts):
             return dead.teardown(facts)
-        if facts.swarm and facts.swarm.leader:
+        if facts.led_swarm:
             forget = dead.forget()
             rest = dead.teardown(self.facts_after(facts, forget))
             return Plan(forget.stages + rest.stages)
@@ -118,7 +113,7 @@ class SwarmRemoval(Removal):
 
 def _await_down(session: Session, live: Live, name: str, address: str) -> Live:
     """Managers call a host ready until it has missed three heartbeats. If it is still ready after that, it
-    does answer, and `leave_swarm.forgetting` refuses."""
+    does answer, and `leave.remove_dead` refuses."""
     manager = live.facts.manager(session.fleet.names, besides=name)
     if not manager:
         return live
@@ -129,7 +124,7 @@ def _await_down(session: Session, live: Live, name: str, address: str) -> Live:
         nonlocal latest
         with contextlib.suppress(EngineError):
             latest = swarm.gather_nodes(session.hosts[manager].engine)
-        return not leave_swarm.answers(latest, name, address)
+        return not leave.answers(latest, name, address)
 
     with contextlib.suppress(DeadlineExceeded):
         wait_until(missed, what="", seconds=MISSED_SECONDS, clock=session.clock)

@@ -18,7 +18,7 @@ from overweave.remote.facts.swarm.rejoin import gather_seats, read_note
 from overweave.remote.steps import Plan
 
 from . import rejoin
-from .managers import manager_of, running_engine
+from .managers import manager_of
 
 COST = "its containers run on, and are off the swarm's networks for some seconds; tasks of services restart"
 
@@ -31,15 +31,15 @@ def make_plan(session: Session, facts: FleetFacts, name: str) -> Plan:
             hint="with a cluster store, `fab deploy-overlay` gives an engine its new address",
         )
     manager_of(facts)
-    host, engine = facts.hosts[name], running_engine(facts, name)
-    if engine is None:
+    host = facts.hosts[name]
+    if not host.running:
         raise Refused("its engine is down", host=name, hint="`systemctl start docker` there")
     if host.rejoining:
         note = read_note(session.hosts[name])
     elif host.advertised == rejoin.new_address(facts, name):
         return Plan()
     else:
-        note = rejoin.make_note(facts, name, gather_seats(session.hosts[name], engine))
+        note = rejoin.make_note(facts, name, gather_seats(session.hosts[name], facts.engines[name]))
     # A host that has left must be able to come back.
     then = gather_details(session, rejoin.as_left(facts, name))
     refuse(refusals([f for check in (firewall.rules, paths.paths, tunnel.ways) for f in check(then)]))
@@ -50,6 +50,6 @@ def carry_out(session: Session, plan: Plan) -> Matrix:
     try:
         apply(plan, changes.world(session))
     except OverweaveError as e:
-        e.also.append("the same command goes on from here")
+        e.also.append("the same command resumes from here")
         raise
     return changes.proven(session, gather_facts(session))

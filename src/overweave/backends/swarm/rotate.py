@@ -7,20 +7,19 @@ from overweave.core.errors import Refused
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RenewAuthority, RenewJoinTokens, Stage, make_plan, some
 
-from .managers import ASKED, manager_of, running_engine
+from .managers import ASKED, manager_of
 
 FIRST_WITH_ROTATION = (17, 6)
 
 
 def certificates(facts: FleetFacts) -> Plan:
-    """A new authority, and a new certificate for every node, also for nodes outside the fleet. No engine
+    """A new CA, and a new certificate for every node, also for nodes outside the fleet. No engine
     restarts.
 
-    Raises `Refused` if the rotation could not finish, or if the swarm uses an external authority.
+    Raises `Refused` if the rotation could not finish, or if the swarm uses an external CA.
     """
     manager, swarm = manager_of(facts)
-    engines = {name: e for name in facts.fleet.names if (e := running_engine(facts, name))}
-    if old := [name for name, e in engines.items() if version(e.version) < FIRST_WITH_ROTATION]:
+    if old := [n for n, e in facts.engines.items() if e.running and version(e.version) < FIRST_WITH_ROTATION]:
         raise Refused(
             f"the engine of {some(old)} is too old to change the certificate authority",
             hint="upgrade it to Docker 17.06 or later",

@@ -7,9 +7,8 @@ from typing import ClassVar
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import own_addresses
 from overweave.overlay.backend_status import Membership, Status, Words
-from overweave.remote.facts.absent import Absent
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import LOCKED, READY, Node
 
 from .nodes import drained, foreign_nodes, hosts_by_node
@@ -20,20 +19,23 @@ class SwarmStatus(Status):
     data: ClassVar[dict[str, object]] = {"in_swarm": True}
 
     def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
-        ready, found = _count_ready(facts), {}
-        for name in facts.fleet.names:
-            engine = facts.hosts[name].engine
-            node = _node(facts, engine)
-            is_ready = bool(node and node.ready)
-            role, down = _describe_role(engine, node), _node_down(facts, name)
-            found[name] = Membership(is_ready, ready - 1 if is_ready else 0, role, down)
-        return found
+        nodes = {name: facts.nodes.get(facts.hosts[name].member.node) for name in facts.fleet.names}
+        ready = {name for name, node in nodes.items() if node and node.ready}
+        return {
+            name: Membership(
+                name in ready,
+                len(ready) - 1 if name in ready else 0,
+                _describe_role(facts.hosts[name], node),
+                _node_down(facts, name),
+            )
+            for name, node in nodes.items()
+        }
 
     def summary(self, facts: FleetFacts) -> str:
         return _describe_swarm(facts) + _describe_late_certificate(facts)
 
     def down(self, facts: FleetFacts) -> str:
-        if facts.swarm and facts.swarm.leader:
+        if facts.led_swarm:
             return ""
         return "the swarm has no leader" if facts.swarm else "no manager answers with a leader"
 
@@ -52,18 +54,8 @@ class SwarmStatus(Status):
         return {name for name in names if facts.hosts[name].member.manager}
 
 
-def _node(facts: FleetFacts, engine: Engine | Absent) -> Node | None:
-    if facts.swarm is None or not isinstance(engine, Engine):
-        return None
-    return facts.swarm.nodes.get(engine.member.node)
-
-
-def _count_ready(facts: FleetFacts) -> int:
-    return sum(1 for name in facts.fleet.names if (n := _node(facts, facts.hosts[name].engine)) and n.ready)
-
-
-def _describe_role(engine: Engine | Absent, node: Node | None) -> str:
-    if isinstance(engine, Engine) and engine.member.state == LOCKED:
+def _describe_role(host: HostFacts, node: Node | None) -> str:
+    if host.member.state == LOCKED:
         return "manager LOCKED"
     if node is None:
         return "-"
@@ -81,15 +73,13 @@ def _describe_swarm(facts: FleetFacts) -> str:
 
 
 def _describe_late_certificate(facts: FleetFacts) -> str:
-    """The node certificate that ends first, of those that an engine should have renewed by now; "" for
+    """The node certificate that expires first, of those that an engine should have renewed by now; "" for
     none."""
     late = {n: c for n, host_facts in facts.hosts.items() if (c := host_facts.node_certificate) and c.late}
     if not late:
         return ""
-    host = min(late, key=lambda name: late[name].ends)
-    return (
-        f", the certificate of {host} {'ended' if late[host].ended else 'ends'} on {late[host].ends:%Y-%m-%d}"
-    )
+    host, first = min(late.items(), key=lambda item: item[1].ends)
+    return f", the certificate of {host} {'expired' if first.ended else 'expires'} on {first.ends:%Y-%m-%d}"
 
 
 def describe_unlisted(node: Node) -> str:

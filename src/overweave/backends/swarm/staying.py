@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from overweave.core.errors import Refused
+from overweave.core.grouping import grouped
 from overweave.core.model import PROBE_LABEL, SPEC_LABEL, Fleet
-from overweave.remote.facts.engine import SWARMS, Engine
+from overweave.remote.facts.engine import SWARMS
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.contents import Contents
@@ -14,6 +15,7 @@ from overweave.remote.facts.swarm.nodes import READY, Node
 from overweave.remote.steps import some
 
 from . import nodes as swarm_nodes
+from .managers import active_managers
 
 
 def refusals(facts: FleetFacts) -> list[Refused]:
@@ -21,8 +23,7 @@ def refusals(facts: FleetFacts) -> list[Refused]:
     joined = joined_by_deployment(facts)
     if not joined:
         return []
-    swarm = facts.swarm
-    if swarm is None or not swarm.leader or swarm.contents is None:
+    if facts.led_swarm is None or facts.led_swarm.contents is None:
         return [_nobody_can_tell(facts, joined)]
     if managers_from_before(facts):
         return []
@@ -34,7 +35,7 @@ def _nobody_can_tell(facts: FleetFacts, joined: Sequence[str]) -> Refused:
     if not managers:
         return Refused(
             f"{some(joined)} can't tell what users have in the swarm: none of its managers answers",
-            hint="name all hosts of the overlay; `fab unlock-swarm` opens managers that are locked",
+            hint="name all hosts of the overlay; `fab unlock-swarm` unlocks managers that are locked",
         )
     command = f"fab runbook.recover-lost-swarm --from {managers[0]} -H {','.join(facts.fleet.names)}"
     return Refused(
@@ -59,9 +60,7 @@ def staying(facts: FleetFacts) -> dict[str, str]:
 
 def describe_staying(facts: FleetFacts) -> list[str]:
     """One sentence for each reason, with the hosts that stay."""
-    hosts_by_reason: dict[str, list[str]] = {}
-    for name, why in staying(facts).items():
-        hosts_by_reason.setdefault(why, []).append(name)
+    hosts_by_reason = grouped((why, name) for name, why in staying(facts).items())
     return [
         f"{', '.join(names)} stay{'s' * (len(names) == 1)} in the swarm{why}"
         for why, names in hosts_by_reason.items()
@@ -83,37 +82,23 @@ def list_contents(contents: Contents, networks: Sequence[str], nodes: Sequence[s
 
 def users_networks(facts: FleetFacts) -> list[str]:
     """The names of the swarm's networks, without ours and the swarm's own."""
+    networks = (network for host in facts.hosts.values() for network in host.networks)
     return sorted(
-        {
-            network.name
-            for host in facts.hosts.values()
-            if isinstance(host.engine, Engine)
-            for network in host.engine.networks
-            if network.scope == "swarm"
-            and network.name != facts.fleet.network.name
-            and not network.is_ingress
-        }
+        {n.name for n in networks if n.scope == "swarm" and not n.is_ingress} - {facts.fleet.network.name}
     )
 
 
 def joined_by_deployment(facts: FleetFacts) -> list[str]:
     """Hosts that joined their swarm by a deployment."""
-    hosts = {name: facts.hosts[name] for name in facts.fleet.names}
-    return [
-        name
-        for name, host in hosts.items()
-        if host.member.there and host.before is not None and not host.before.swarm
-    ]
+    hosts = (facts.hosts[name] for name in facts.fleet.names)
+    return [host.name for host in hosts if host.member.there and host.before and not host.before.swarm]
 
 
 def managers_from_before(facts: FleetFacts) -> list[str]:
     """Managers of a swarm that is older than the deployment. They stay, and remove the nodes of the
     others."""
-    members = {name: facts.hosts[name].member for name in facts.fleet.names}
     joined = joined_by_deployment(facts)
-    return [
-        name for name, member in members.items() if member.active and member.manager and name not in joined
-    ]
+    return [name for name in active_managers(facts) if name not in joined]
 
 
 def _users_contents(facts: FleetFacts) -> list[str]:
@@ -127,13 +112,10 @@ def _users_contents(facts: FleetFacts) -> list[str]:
 
 def _containers_in_swarm(host: HostFacts) -> list[str]:
     """Users' containers on one host that need the swarm: tasks of services, and those on its networks."""
-    engine = host.engine
-    if not isinstance(engine, Engine):
-        return []
-    networks = {network.name for network in engine.networks if network.scope == "swarm"}
+    networks = {network.name for network in host.networks if network.scope == "swarm"}
     return [
         c.name
-        for c in engine.containers
+        for c in host.containers
         if not {PROBE_LABEL, SPEC_LABEL} & c.labels.keys()
         and (c.running if SWARMS in c.labels else networks.intersection(c.networks))
     ]
@@ -144,15 +126,9 @@ def by_swarm(facts: FleetFacts, network: str) -> list[Refused]:
     contents = facts.swarm.contents if facts.swarm else None
     if contents is None:
         return []
-    ids = _ids(facts, network)
+    # The swarm's records know a network by its name or by its id.
+    ids = frozenset({network, *(n.id for host in facts.hosts.values() if (n := host.network(network)))})
     return [*_services(network, ids, contents), *_nodes(facts, network, ids, contents)]
-
-
-def _ids(facts: FleetFacts, network: str) -> frozenset[str]:
-    """The name and the ids by which the records of a swarm may know a network."""
-    engines = (host.engine for host in facts.hosts.values())
-    known = (engine.network(network) for engine in engines if isinstance(engine, Engine))
-    return frozenset({network, *(network_fact.id for network_fact in known if network_fact)})
 
 
 def _services(network: str, ids: frozenset[str], contents: Contents) -> Iterator[Refused]:
@@ -169,7 +145,7 @@ def _services(network: str, ids: frozenset[str], contents: Contents) -> Iterator
 def _nodes(facts: FleetFacts, network: str, ids: frozenset[str], contents: Contents) -> Iterator[Refused]:
     """The managers remember the containers of a node that is down, and keep their network."""
     holding = {joined.node for joined in contents.joined if joined.network in ids}
-    nodes = facts.swarm.nodes if facts.swarm else {}
+    nodes = facts.nodes
     for id_, name in swarm_nodes.hosts_by_node(facts).items():
         if id_ in holding and id_ in nodes and nodes[id_].state != READY:
             yield Refused(

@@ -5,16 +5,16 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum
 
+from overweave.core.grouping import grouped
 from overweave.overlay import anchor
 from overweave.remote.facts.engine import NOBODYS, Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts
 from overweave.remote.facts.swarm.rejoin import Seats
 
-from .managers import running_engine
 from .nodes import former_nodes
 
-INTERRUPTED = "a run that led it out of the swarm and in again was interrupted"
+INTERRUPTED = "a run that made it leave the swarm and join again was interrupted"
 
 
 class Kind(Enum):
@@ -37,14 +37,14 @@ class Stray:
 
 def strays(facts: FleetFacts) -> list[Stray]:
     """Empty without a leader. Hosts that were never deployed, or are in another swarm, don't count."""
-    if facts.swarm is None or not facts.swarm.leader:
+    if not facts.led_swarm:
         return []
     copies, former = clones(facts), former_nodes(facts)
-    managers = {node.raft_address or node.address for node in facts.swarm.nodes.values() if node.manager}
+    managers = {node.raft_address or node.address for node in facts.nodes.values() if node.manager}
     found = []
     for name in facts.fleet.names:
         host, records = facts.hosts[name], tuple(former.get(name, ()))
-        if not running_engine(facts, name) or host.before is None or host.moving:
+        if not host.running or host.before is None or host.moving:
             continue
         node = facts.node(name)
         if name in copies:
@@ -57,9 +57,8 @@ def strays(facts: FleetFacts) -> list[Stray]:
             found.append(Stray(name, Kind.CUT_OFF, why, (node,) if node else ()))
         elif records and node:
             ids = ", ".join(record.id[:12] for record in records)
-            found.append(
-                Stray(name, Kind.TWICE, f"the swarm still lists the node that it was: {ids}", records)
-            )
+            seen = f"the swarm still lists the node that it was: {ids}"
+            found.append(Stray(name, Kind.TWICE, seen, records))
     return found
 
 
@@ -82,10 +81,7 @@ def clones(facts: FleetFacts) -> dict[str, str]:
         anchors = (c.name for c in anchor.existing_anchors(facts.fleet, host.engine))
         return bool(host.interfaces.holding(host.member.address)), anchor.name(facts.fleet, name) in anchors
 
-    by_node: dict[str, list[str]] = {}
-    for name in facts.fleet.names:
-        if node := facts.node_id(name):
-            by_node.setdefault(node, []).append(name)
+    by_node = grouped((node, name) for name in facts.fleet.names if (node := facts.node_id(name)))
     groups = (sorted(names, key=is_original, reverse=True) for names in by_node.values() if len(names) > 1)
     return {copy: original for original, *copies in groups for copy in copies}
 
@@ -97,8 +93,7 @@ def describe_clone(original: str) -> str:
 def recorded_seats(facts: FleetFacts, swarm: SwarmFacts, engine: Engine, record: Node) -> Seats:
     """The networks and addresses that running containers lost when their engine left the swarm. The managers
     keep them with the node's record for a day. Nobody keeps aliases."""
-    engines = (host.engine for host in facts.hosts.values() if isinstance(host.engine, Engine))
-    networks = {network.id: network.name for other in engines for network in other.networks}
+    networks = {network.id: network.name for host in facts.hosts.values() for network in host.networks}
     users = {c.id: c for c in engine.containers if (c.running or c.paused) and not NOBODYS & c.labels.keys()}
     seats: dict[str, dict[str, dict[str, object]]] = {}
     for joined in swarm.contents.joined if swarm.contents else ():

@@ -11,13 +11,12 @@ from overweave.overlay import address_unit, boot_unit
 from overweave.overlay.images import forget_deployment
 from overweave.overlay.network import remove_anchors, remove_gateway_bridge, remove_left_over_probes
 from overweave.overlay.phases import make_plan_of
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.swarm.nodes import Member
 from overweave.remote.steps import ChangeRole, LeaveSwarm, Plan, RemoveNetwork, RemoveNode, Stage, Step
 
-from . import nodes as swarm_nodes
 from .deploy import remove_node
+from .managers import active_managers
+from .nodes import hosts_by_node, lost_nodes
 from .staying import joined_by_deployment, managers_from_before, staying
 
 WHY = "the deployment made it join"
@@ -35,7 +34,7 @@ def teardown(facts: FleetFacts) -> Plan:
         remove_nodes,
         let_last_manager_leave,
         remove_gateway_bridges,
-        remove_images_and_notes,
+        remove_images_and_records,
     )
     return make_plan_of(phases, Teardown(facts))
 
@@ -51,13 +50,9 @@ class Teardown:
         return self.facts.fleet
 
     @cached_property
-    def members(self) -> dict[str, Member]:
-        return {name: self.facts.hosts[name].member for name in self.fleet.names}
-
-    @cached_property
     def manager(self) -> str:
         """The first manager that answers, "" for none."""
-        return next((name for name, member in self.members.items() if member.active and member.manager), "")
+        return next(iter(active_managers(self.facts)), "")
 
     @cached_property
     def manager_that_stays(self) -> str:
@@ -76,8 +71,7 @@ class Teardown:
 
     @property
     def has_network(self) -> bool:
-        engine = self.facts.hosts[self.manager].engine if self.manager else None
-        return isinstance(engine, Engine) and engine.network(self.fleet.network.name) is not None
+        return bool(self.manager and self.facts.hosts[self.manager].network(self.fleet.network.name))
 
 
 def remove_anchors_and_probes(teardown: Teardown) -> Stage:
@@ -94,7 +88,7 @@ def remove_anchors_and_probes(teardown: Teardown) -> Stage:
 
 def remove_lost_nodes(teardown: Teardown) -> Iterator[Stage]:
     """Remove the nodes that are gone, because the swarm would keep the network for them."""
-    for node in swarm_nodes.lost_nodes(teardown.facts) if teardown.has_network else ():
+    for node in lost_nodes(teardown.facts) if teardown.has_network else ():
         for step in remove_node(node, teardown.manager):
             yield Stage("nodes that are gone", (step,))
 
@@ -107,16 +101,9 @@ def remove_network(teardown: Teardown) -> Stage:
 
 def demote_managers(teardown: Teardown) -> Iterator[Stage]:
     """Demote the managers that leave, one by one. Those that don't answer the others come first."""
-    nodes = teardown.facts.swarm.nodes if teardown.facts.swarm else {}
-    known = (
-        (name, nodes[id_]) for id_, name in swarm_nodes.hosts_by_node(teardown.facts).items() if id_ in nodes
-    )
-    managers = [
-        (name, node)
-        for name, node in known
-        if node.role == "manager" and name in teardown.leaving and name != teardown.last
-    ]
-
+    nodes, demoted = teardown.facts.nodes, {*teardown.leaving} - {teardown.last}
+    known = ((name, nodes[id_]) for id_, name in hosts_by_node(teardown.facts).items() if id_ in nodes)
+    managers = [(name, node) for name, node in known if node.role == "manager" and name in demoted]
     for name, node in sorted(managers, key=lambda manager: manager[1].ready):
         yield Stage("fewer managers", (ChangeRole(teardown.last, WHY, node.id, name, False),))
 
@@ -130,7 +117,7 @@ def remove_nodes(teardown: Teardown) -> Stage:
     """Remove the nodes of hosts that have left a swarm that stays."""
     manager = teardown.manager_that_stays
     # A manager that is locked does not know its own node.
-    nodes = {name: node for name in teardown.leaving if (node := teardown.members[name].node)}
+    nodes = {name: node for name in teardown.leaving if (node := teardown.facts.hosts[name].member.node)}
     removals = (RemoveNode(manager, WHY, node, name) for name, node in nodes.items())
     return Stage("nodes", tuple(removals) if manager else ())
 
@@ -143,13 +130,13 @@ def let_last_manager_leave(teardown: Teardown) -> Stage:
 
 def remove_gateway_bridges(teardown: Teardown) -> Stage:
     """Remove the bridges that the engines made for containers of the swarm's networks."""
-    outside = (n for n, member in teardown.members.items() if n in teardown.leaving or not member.there)
-    steps = (step for name in outside for step in remove_gateway_bridge(teardown.facts.hosts[name], MADE))
+    outside = (h for n, h in teardown.facts.hosts.items() if n in teardown.leaving or not h.member.there)
+    steps = (step for host in outside for step in remove_gateway_bridge(host, MADE))
     return Stage("what the engines made", tuple(steps))
 
 
-def remove_images_and_notes(teardown: Teardown) -> Stage:
-    """Remove the images that were brought along, and the notes of how the hosts were."""
+def remove_images_and_records(teardown: Teardown) -> Stage:
+    """Remove the images that the deployment brought, and the records of the hosts' first state."""
     hosts = (teardown.facts.hosts[name] for name in teardown.fleet.names)
     steps = (step for host in hosts for step in forget_deployment(teardown.fleet, host))
     return Stage("what was brought along", tuple(steps))

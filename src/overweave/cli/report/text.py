@@ -34,7 +34,15 @@ MOST_SECTIONS = 10
 """The most hosts whose different steps are shown."""
 MOST_EFFECTS = 5
 ADDRESS = re.compile(r"\d{1,3}(?:\.\d{1,3}){3}|[0-9a-f]{1,4}(?::[0-9a-f]{0,4}){2,7}")
-STAGE_LABELS = {"rows": "FDB and neighbour entries", "authority": "CA"}
+STAGE_LABELS = {
+    "rows": "FDB and neighbour entries",
+    "authority": "CA",
+    "news": "announcements",
+    "left devices": "leftover devices",
+    "what is given out": "allocations",
+    "what was brought along": "images and records",
+    "images and notes": "images and records",
+}
 """What is printed for titles of stages that JSON reports must keep."""
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from overweave.core.findings import warning
+from overweave.core.grouping import grouped
 from overweave.core.parallel import each
 from overweave.core.printable import one_line
 from overweave.overlay.knock_verdicts import some
@@ -22,38 +23,28 @@ from .places import Places
 
 def gather_aliases(session: Session, live: Live) -> dict[str, frozenset[str]]:
     """The aliases of the Compose containers that `shared` compares, by endpoint."""
-    wanted: dict[str, set[Attachment]] = {}
-    for _, members in _overlays(live):
-        for host, attachment in members:
-            if attachment.project:
-                wanted.setdefault(host, set()).add(attachment)
+    members = dict.fromkeys(member for _, members in _overlays(live) for member in members)
+    wanted = grouped((host, attachment) for host, attachment in members if attachment.project)
     found = each(
         wanted, lambda host: inspect_aliases(session.hosts[host].engine, wanted[host]), cancel=session.cancel
     )
     return {endpoint: names for of_host in found.all().values() for endpoint, names in of_host.items()}
 
 
-def shared(live: Live, places: Places) -> list[Fault]:
+def shared(live: Live, places: Places) -> Iterator[Fault]:
     """Replicas of a service share their alias on purpose, on one host or on several."""
-    faults = []
     for network, members in _overlays(live):
-        holders: dict[str, list[tuple[str, Attachment]]] = {}
-        for host, attachment in members:
-            for name in attachment.names(live.aliases):
-                holders.setdefault(name, []).append((host, attachment))
+        holders = grouped((name, (host, one)) for host, one in members for name in one.names(live.aliases))
         for name, its in sorted(holders.items()):
             on_overlay = [one for _, one in its if one.network == network]
             # `endpoints.names` has containers with one name.
             is_alias = any(one.container.lower() != name for _, one in its)
             if on_overlay and is_alias and len({one.project for _, one in its}) > 1:
-                faults.append(_fault(name, on_overlay[0].network_name, its))
-    return faults
+                yield _fault(name, on_overlay[0].network_name, its)
 
 
 def _fault(name: str, network: str, holders: list[tuple[str, Attachment]]) -> Fault:
-    by_project: dict[str, list[str]] = {}
-    for host, attachment in holders:
-        by_project.setdefault(attachment.project, []).append(f"{attachment.container} on {host}")
+    by_project = grouped((one.project, f"{one.container} on {host}") for host, one in holders)
     owners = "; ".join(
         f"{f'project {project}' if project else 'outside of Compose'}: {some(containers)}"
         for project, containers in sorted(by_project.items())
@@ -75,9 +66,9 @@ def _overlays(live: Live) -> Iterator[tuple[str, list[tuple[str, Attachment]]]]:
     running = [
         (host, one) for host, its in live.hosts.items() for one in its.attachments or () if one.running
     ]
-    for network in live.records.networks if live.records else ():
+    for network in live.networks:
         on_it = {(host, one.container) for host, one in running if one.network == network}
         seen = {one.network for host, one in running if (host, one.container) in on_it}
         # Other overlays have their own turn.
-        seen -= live.records.networks.keys() - {network} if live.records else set()
+        seen -= live.networks.keys() - {network}
         yield network, [(host, one) for host, one in running if one.network in seen and one.has_dns]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from overweave.overlay.backend import backend_of
 from overweave.overlay.backend_checks import merged
@@ -13,13 +13,13 @@ from . import aliases, containers, endpoints, engines, forwarding, leftovers, st
 from .fault import Fault
 from .places import Places, find
 
-Check = Callable[[Live, Places], list[Fault]]
+Check = Callable[[Live, Places], Iterable[Fault]]
 
 CHECKS: tuple[Check, ...] = (
     engines.running,
     engines.threads,
     forwarding.devices,
-    forwarding.rows,
+    forwarding.entries,
     endpoints.duplicates,
     endpoints.macs,
     endpoints.gateways,

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 
 from overweave.core.findings import error, warning
 from overweave.overlay.network import users_containers
 from overweave.remote.facts.attachments import Attachment
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
 
 from .fault import Fault
@@ -20,20 +20,14 @@ TASK = re.compile(r"\.[a-z0-9]{25}$")
 itself."""
 
 
-def without_network(live: Live, places: Places) -> list[Fault]:
+def without_network(live: Live, places: Places) -> Iterator[Fault]:
     """An error if the network is one of the fleet's. Without a store or managers, engines don't list
     overlays, so nobody can tell."""
     if live.records is None:
-        return []
-    engines = {
-        h: host_facts.engine
-        for h, host_facts in live.facts.hosts.items()
-        if isinstance(host_facts.engine, Engine)
-    }
-    existing = {network.id for engine in engines.values() for network in engine.networks}
+        return
+    existing = {network.id for host in live.facts.hosts.values() for network in host.networks}
     existing |= live.records.networks.keys()
     ours = {live.fleet.network.name, *(network.name for network in live.fleet.networks or ())}
-    faults = []
     for host, live_host in live.hosts.items():
         for attachment in live_host.attachments or ():
             if _may_be_started(attachment) and attachment.network not in existing:
@@ -42,11 +36,8 @@ def without_network(live: Live, places: Places) -> list[Fault]:
                     f"{attachment.container} is stopped and can't start: its network "
                     f"{attachment.network_name} is gone"
                 )
-                anew = host in engines and engines[host].network(attachment.network_name) is not None
-                faults.append(
-                    Fault(make("containers.network", seen, fix=_fix(attachment, anew=anew), host=host))
-                )
-    return faults
+                anew = live.facts.hosts[host].network(attachment.network_name) is not None
+                yield Fault(make("containers.network", seen, fix=_fix(attachment, anew=anew), host=host))
 
 
 def _fix(attachment: Attachment, *, anew: bool) -> str:
@@ -70,19 +61,14 @@ def _may_be_started(attachment: Attachment) -> bool:
     )
 
 
-def without_overlay(live: Live, places: Places) -> list[Fault]:
+def without_overlay(live: Live, places: Places) -> Iterator[Fault]:
     """When an engine leaves its swarm, its running containers lose the swarm's networks. They don't get them
     back when the engine joins again, nor when they restart (20.10)."""
     name = live.fleet.network.name
-    faults = []
-    for host, host_facts in live.facts.hosts.items():
-        engine = host_facts.engine
-        if not isinstance(engine, Engine) or engine.network(name) is None:
-            continue
-        for container in users_containers(engine):
+    for host, engine in live.facts.engines.items():
+        for container in users_containers(engine) if engine.network(name) else ():
             fact = engine.container(container)
             if fact is not None and fact.mode == name and not fact.networks:
                 seen = f"{container} runs without its network {name}: the host has left the swarm since"
                 fix = f"`docker network connect {name} {container}` there, with --ip and --alias as they were"
-                faults.append(Fault(error("containers.unplugged", seen, fix=fix, host=host)))
-    return faults
+                yield Fault(error("containers.unplugged", seen, fix=fix, host=host))

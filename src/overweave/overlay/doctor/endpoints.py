@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from ipaddress import IPv4Address
 
 from overweave.core.findings import error, warning
+from overweave.core.grouping import grouped
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import HoldAddresses, RejoinNetwork
 
@@ -20,13 +22,9 @@ GONE = (
 """Measured on 20.10.5: the engine remembers the endpoint, fails to restore it, and then every join fails."""
 
 
-def duplicates(live: Live, places: Places) -> list[Fault]:
+def duplicates(live: Live, places: Places) -> Iterator[Fault]:
     """Two containers with one address. The one that was created first keeps it."""
-    faults = []
-    by_address: dict[tuple[str, str], list[Place]] = {}
-    for place in places.live.values():
-        by_address.setdefault(place.key, []).append(place)
-    for (_, address), holders in by_address.items():
+    for (_, address), holders in grouped((place.key, place) for place in places.live.values()).items():
         if len(holders) < 2 or not address:
             continue
         keeps, *others = sorted(holders, key=lambda p: (not p.attachment.fixed, p.attachment.created, p.host))
@@ -36,22 +34,18 @@ def duplicates(live: Live, places: Places) -> list[Fault]:
         keep = holding(live, keeps.attachment.network, (address,), seen)
         steps = tuple(rejoin(p, seen, keep) for p in movable)
         fix = (
-            f"`fab repair` gives {', '.join(p.attachment.container for p in movable)} another, if you let it"
+            f"`fab repair` gives {', '.join(p.attachment.container for p in movable)} another, after asking"
             if len(movable) == len(others)
             else "both have it as a fixed address: change one of them"
         )
-        matters = "each host reaches another one of them (moby#33402)"
-        faults.append(Fault(error("endpoints.duplicate", seen, matters=matters, fix=fix), steps))
-    return faults
+        matters = "hosts disagree about which of them has it (moby#33402)"
+        yield Fault(error("endpoints.duplicate", seen, matters=matters, fix=fix), steps)
 
 
-def macs(live: Live, places: Places) -> list[Fault]:
+def macs(live: Live, places: Places) -> Iterator[Fault]:
     """Two containers with one MAC and different addresses. `duplicates` reports those with the same
     address."""
-    by_mac: dict[tuple[str, str], list[Place]] = {}
-    for place in places.live.values():
-        by_mac.setdefault((place.attachment.network, place.attachment.mac), []).append(place)
-    faults = []
+    by_mac = grouped(((p.attachment.network, p.attachment.mac), p) for p in places.live.values())
     for (_, mac), holders in by_mac.items():
         if not mac or len({place.attachment.address for place in holders}) < 2:
             continue
@@ -59,15 +53,13 @@ def macs(live: Live, places: Places) -> list[Fault]:
         seen = f"{mac} on {holders[0].attachment.network_name} is the MAC of {who}"
         matters = "packets for one of them go to the other; their FDB entries were not checked"
         fix = "recreate one of them without `--mac-address`"
-        faults.append(Fault(error("endpoints.mac", seen, matters=matters, fix=fix)))
-    return faults
+        yield Fault(error("endpoints.mac", seen, matters=matters, fix=fix))
 
 
-def gateways(live: Live, places: Places) -> list[Fault]:
-    faults = []
+def gateways(live: Live, places: Places) -> Iterator[Fault]:
     for place in places.live.values():
         attachment = place.attachment
-        network = live.records.networks.get(attachment.network) if live.records else None
+        network = live.networks.get(attachment.network)
         if network is None or attachment.address not in {s.gateway for s in network.subnets if s.gateway}:
             continue
         seen = (
@@ -75,34 +67,38 @@ def gateways(live: Live, places: Places) -> list[Fault]:
             f"{attachment.address}"
         )
         step = rejoin(place, seen, holding(live, network.id, (attachment.address,), seen))
-        fix = (
-            "give it another address"
-            if attachment.fixed
-            else "`fab repair` gives it another address, if you let it"
-        )
+        fix = "`fab repair` gives it another address, after asking"
+        if attachment.fixed:
+            fix = "give it another address"
         matters = "every host has that address itself (moby#34149)"
         fault = error("endpoints.gateway", seen, matters=matters, fix=fix, host=place.host)
-        faults.append(Fault(fault, () if attachment.fixed else (step,)))
-    return faults
+        yield Fault(fault, () if attachment.fixed else (step,))
 
 
-def names(live: Live, places: Places) -> list[Fault]:
+def names(live: Live, places: Places) -> Iterator[Fault]:
     """Several containers with one name on a network: which one answers is chance."""
-    faults = []
-    by_name: dict[tuple[str, str], list[Place]] = {}
-    for place in places.live.values():
-        by_name.setdefault((place.attachment.network, place.attachment.container), []).append(place)
+    by_name = grouped(((p.attachment.network, p.attachment.container), p) for p in places.live.values())
     for (_, name), holders in by_name.items():
         if len(holders) > 1:
             where = ", ".join(place.host for place in holders)
             seen = f"containers on {where} have the name {name} on {holders[0].attachment.network_name}"
-            faults.append(Fault(warning("endpoints.names", seen, fix="rename all but one of them")))
-    return faults
+            yield Fault(warning("endpoints.names", seen, fix="rename all but one of them"))
+
+
+def filling(where: str, used: int, size: int) -> Iterator[Fault]:
+    """A fault if the addresses of a subnet run out."""
+    if size and used > FULL * size:
+        full = used >= size
+        seen = f"{'all' if full else f'{used} of'} {size} addresses of {where} are in use"
+        matters = "no more containers can join" if full else "a container that finds none does not start"
+        fix = "remove containers that nobody needs, or recreate the network with a larger subnet"
+        make = error if full else warning
+        yield Fault(make("addresses.use", seen, matters=f"{matters} (moby#43052)", fix=fix))
 
 
 def holding(live: Live, network: str, addresses: tuple[str, ...], why: str) -> HoldAddresses | None:
     """The step that reserves addresses of a network; None if the store has no mask for them."""
-    record = live.records.networks.get(network) if live.records else None
+    record = live.networks.get(network)
     subnets = {s.subnet for s in record.subnets} if record else set()
     for pool in live.records.pools if live.records else ():
         if pool.subnet in subnets and all(IPv4Address(address) in pool.subnet for address in addresses):
@@ -111,13 +107,5 @@ def holding(live: Live, network: str, addresses: tuple[str, ...], why: str) -> H
 
 
 def rejoin(place: Place, why: str, keep: HoldAddresses | None = None) -> RejoinNetwork:
-    attachment = place.attachment
-    return RejoinNetwork(
-        place.host,
-        why,
-        attachment.container,
-        attachment.network,
-        attachment.network_name,
-        keep,
-        endpoint=attachment.endpoint,
-    )
+    a = place.attachment
+    return RejoinNetwork(place.host, why, a.container, a.network, a.network_name, keep, endpoint=a.endpoint)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from overweave.core.findings import error, note, warning
 from overweave.overlay import dead_engine, restarts
 from overweave.overlay.backend import backend_of
@@ -19,17 +21,16 @@ from .silent import hanging
 DEPLOY = "`fab deploy-overlay` fixes this"
 
 
-def running(live: Live, places: Places) -> list[Fault]:
-    faults = []
+def running(live: Live, places: Places) -> Iterator[Fault]:
     for host, host_facts in live.facts.hosts.items():
         engine = host_facts.engine
         if not isinstance(engine, Engine):
-            faults.append(Fault(error("engines.running", engine.why, fix=DEPLOY, host=host)))
+            yield Fault(error("engines.running", engine.why, fix=DEPLOY, host=host))
         elif engine.last_words:
             explained = [c.text for c in causes(engine.last_words)[:1] if not c.text.startswith(CRASHED)]
             seen = f"the engine is down: {'; '.join([*explained, engine.reason])}"
             fix = dead_engine.remedy(live.facts, host)
-            faults.append(Fault(error("engines.running", seen, fix=fix, host=host)))
+            yield Fault(error("engines.running", seen, fix=fix, host=host))
         elif not engine.running:
             known = () if engine.hangs or host not in live.hosts else causes(live.hosts[host].journal)
             seen = f"the engine is down: {known[0].text if known else engine.reason}"
@@ -37,47 +38,37 @@ def running(live: Live, places: Places) -> list[Fault]:
                 known[0].remedy if known else DEPLOY
             )
             finding = error("engines.running", seen, fix=fix, host=host)
-            faults.append(Fault(hanging(finding, live.fleet.control_plane) if engine.hangs else finding))
+            yield Fault(hanging(finding, live.fleet.control_plane) if engine.hangs else finding)
         elif host not in live.carrying and live.facts.swarm is None and not engine.swarm:
             seen = f"the running engine {backend_of(live.fleet).checks.not_joined}"
-            faults.append(Fault(error("engines.store", seen, fix=DEPLOY, host=host)))
-    return faults
+            yield Fault(error("engines.store", seen, fix=DEPLOY, host=host))
 
 
 def restart_step(live: Live, host: str, why: str, engine: Engine) -> tuple[str, tuple[Step, ...]]:
     """The words for a restart, and its step. There is no step while the store is away: the engine would try
     once to put its containers on the overlay, fail, and never try again (measured)."""
     if live.records is None:
-        first = "the swarm's managers" if engine.swarm else "the store"
-        return (
-            f"fix {first} first: without {'a leader' if engine.swarm else 'it'} `fab repair` restarts no "
-            "engine",
-            (),
-        )
+        first, needs = ("the swarm's managers", "a leader") if engine.swarm else ("the store", "it")
+        return f"fix {first} first: without {needs} `fab repair` restarts no engine", ()
     step = restarts.restart(host, why, engine, same=True)
-    return "`fab repair` restarts the engine, if you let it", (step,)
+    return "`fab repair` restarts the engine, after asking", (step,)
 
 
-def threads(live: Live, places: Places) -> list[Fault]:
+def threads(live: Live, places: Places) -> Iterator[Fault]:
     """See `anchor`: every connection that the engine makes from such a thread fails."""
-    faults = []
-    for host, host_facts in live.facts.hosts.items():
-        if (
-            isinstance(host_facts.unit, Unit)
-            and isinstance(host_facts.engine, Engine)
-            and host_facts.unit.stray_threads
-        ):
-            count = host_facts.unit.stray_threads
-            seen = f"threads of the engine are stuck in a network namespace that is gone: {count}"
+    for host, engine in live.facts.engines.items():
+        unit = live.facts.hosts[host].unit
+        if isinstance(unit, Unit) and unit.stray_threads:
+            seen = (
+                f"threads of the engine are stuck in a network namespace that is gone: {unit.stray_threads}"
+            )
             matters = "it reaches the store and the gossip only now and then (moby#39036)"
-            fix, steps = restart_step(live, host, seen, host_facts.engine)
-            faults.append(Fault(error("engines.threads", seen, matters=matters, fix=fix, host=host), steps))
-    return faults
+            fix, steps = restart_step(live, host, seen, engine)
+            yield Fault(error("engines.threads", seen, matters=matters, fix=fix, host=host), steps)
 
 
-def booting(live: Live, places: Places) -> list[Fault]:
+def booting(live: Live, places: Places) -> Iterator[Fault]:
     """Without the unit that finishes a boot, an engine may come back alone, or without its containers."""
-    faults = []
     for host, host_facts in live.facts.hosts.items():
         if host not in live.carrying or not backend_of(live.fleet).checks.needs_boot_unit(host_facts):
             continue
@@ -88,18 +79,13 @@ def booting(live: Live, places: Places) -> list[Fault]:
         else:
             continue
         matters = "containers that Docker gives up at boot stay down"
-        faults.append(Fault(warning("boot.unit", seen, matters=matters, fix=fix, host=host)))
-    return faults
+        yield Fault(warning("boot.unit", seen, matters=matters, fix=fix, host=host))
 
 
-def journals(live: Live, places: Places) -> list[Fault]:
-    """What known lines of the journals mean. These are notes, since the problem may be over."""
-    return [
-        Fault(
-            note("journal", f"the engine has said since its start: {cause.text}", fix=cause.remedy, host=host)
-        )
-        for host, live_host in live.hosts.items()
-        if isinstance(engine := live.facts.hosts[host].engine, Engine) and engine.running
-        for cause in causes(live_host.journal)
-        if not cause.passing
-    ]
+def journals(live: Live, places: Places) -> Iterator[Fault]:
+    """What known lines of the engines' journals mean. These are notes, since the problem may be over."""
+    for host, live_host in live.hosts.items():
+        for cause in causes(live_host.journal) if live.facts.hosts[host].running else ():
+            if not cause.passing:
+                seen = f"the engine has logged since its start: {cause.text}"
+                yield Fault(note("journal", seen, fix=cause.remedy, host=host))

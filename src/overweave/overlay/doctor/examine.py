@@ -38,18 +38,16 @@ def examine(session: Session) -> tuple[Checkup, Live]:
     live = gather_all(session)
     # Kernels, firewalls, disks and aliases don't change from one pass to the next.
     machines, aliases = gather_machines(session, live.facts), gather_aliases(session, live)
-    live = replace(live, facts=replace(live.facts, machines=machines), aliases=aliases)
 
-    def again() -> list[Fault]:
+    def check(gathered: Live) -> list[Fault]:
         nonlocal live
-        live = gather_all(session, quiet=True)
-        live = replace(live, facts=replace(live.facts, machines=machines), aliases=aliases)
+        live = replace(gathered, facts=replace(gathered.facts, machines=machines), aliases=aliases)
         return faults(live)
 
-    first_pass, relays = faults(live), relays_of(live.facts)
+    first_pass, relays = check(live), relays_of(live.facts)
     if any(fault.moment and _needs_recheck(fault) for fault in folded(first_pass, relays)):
         session.progress("", "found a problem: checking again whether it lasts")
-    found = lasting(first_pass, again, session.clock, relays)
+    found = lasting(first_pass, lambda: check(gather_all(session, quiet=True)), session.clock, relays)
     more = of_hanging_hosts(session, live.facts, besides=(fault.finding for fault in found))
     found = folded((*found, *map(Fault, more)), relays)
     if any(loses_peers(fault.finding) for fault in found):

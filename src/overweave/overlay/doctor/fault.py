@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from overweave.core.findings import Finding, Severity
+from overweave.core.grouping import grouped
 from overweave.overlay import layers
 from overweave.remote.steps import Step
 
@@ -35,9 +36,7 @@ class Fault:
 def folded(faults: Iterable[Fault], relays: layers.Relays = layers.NO_RELAYS) -> tuple[Fault, ...]:
     """The faults that follow from no other one, with their effects. Effects lose their remedies."""
     faults = tuple(faults)
-    by_finding: dict[Finding, list[Fault]] = {}
-    for fault in reversed(faults):
-        by_finding.setdefault(fault.finding, []).append(fault)
+    by_finding = grouped((fault.finding, fault) for fault in reversed(faults))
     return tuple(
         replace(by_finding[finding].pop(), finding=finding)
         for finding in layers.folded((fault.finding for fault in faults), relays)

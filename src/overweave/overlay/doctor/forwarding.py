@@ -33,22 +33,21 @@ from .fault import Fault
 from .places import Place, Places
 
 DOWN = "its containers reach no other host"
-NOBODYS = "00:00:00:00:00:00"
+FLOOD_MAC = "00:00:00:00:00:00"
 NOWHERE = "packets for it go nowhere (moby#35807)"
 ELSEWHERE = "packets for it go to another host, and those that come from it are dropped (moby#52661)"
 ASKS = "its engine asks the others at the first packet, and one that was late in the gossip does not answer"
-STALE = "a container that gets this address on another host is dead to this one (moby#52661)"
+STALE = "a container that gets this address on another host is unreachable from this one (moby#52661)"
 KEEP = "leave it: the engine keeps track of it, and `fab repair` fixes it once a container has the address"
 
 
-def rows(live: Live, places: Places) -> list[Fault]:
+def entries(live: Live, places: Places) -> Iterator[Fault]:
     """One fault for each wrong entry in a host's namespace of an overlay."""
-    faults = []
     # Entries to these hosts come with the gossip.
     missing = unseen(live.facts.views)
     is_mixed = len(set(map(is_ipv6, live.vteps.values()))) > 1
     former = backend_of(live.fleet).checks.reported_entries(live, places)
-    for network in live.records.networks.values() if live.records else ():
+    for network in live.networks.values():
         by_subnet = _by_subnet(network, places)
         known = _maybe_in_use(network.id, places)
         for host in live.hosts:
@@ -61,34 +60,31 @@ def rows(live: Live, places: Places) -> list[Fault]:
                     # The kernel takes no FDB entry of the other family. That has a finding of its own.
                     peers = tuple(p for p in peers if is_ipv6(p.vtep) == is_ipv6(own))
                 checker = _NamespaceEntries(host, network.name, space, device, peers)
-                faults += checker.faults(known.union(former.get(host, ())), places.others)
+                yield from (checker.faults(known.union(former.get(host, ())), places.others))
                 if device.up:
-                    faults += checker.without_neighbour_row(without=missing.get(host, ()))
-    return faults
+                    yield from (checker.without_neighbour_entry(without=missing.get(host, ())))
 
 
-def devices(live: Live, places: Places) -> list[Fault]:
+def devices(live: Live, places: Places) -> Iterator[Fault]:
     """A device that is down has also lost its neighbour entries. They come back with the first packets."""
-    faults = []
-    for network in live.records.networks.values() if live.records else ():
+    for network in live.networks.values():
         for host in live.hosts:
             for space, device, _ in _devices(network, live, host):
                 if not device.up:
                     seen = f"vxlan device {device.name} of {network.name} is down"
                     fix = f"`nsenter --net={FOLDER}/{space.name} ip link set {device.name} up` on the host"
-                    faults.append(Fault(error("vxlan.down", seen, matters=DOWN, fix=fix, host=host)))
-    return faults
+                    yield Fault(error("vxlan.down", seen, matters=DOWN, fix=fix, host=host))
 
 
 def lacking(live: Live, places: Places, without: Mapping[str, Iterable[str]]) -> list[MendRows]:
     """Entries that hosts lack because their engine did not see the other host while its containers joined."""
     steps = []
-    networks = [(n, _by_subnet(n, places)) for n in live.records.networks.values()] if live.records else []
+    networks = [(n, _by_subnet(n, places)) for n in live.networks.values()]
     for host, others in without.items():
         for network, by_subnet in networks:
             for space, device, subnet in _devices(network, live, host):
-                macs = {row.address: row.mac for row in space.neighbours if row.mac}
-                vteps = {row.mac: row.vtep for row in space.forwarding if row.vtep}
+                macs = {entry.address: entry.mac for entry in space.neighbours if entry.mac}
+                vteps = {entry.mac: entry.vtep for entry in space.forwarding if entry.vtep}
                 write = tuple(
                     Row(p.attachment.address, p.attachment.mac, p.vtep)
                     for p in by_subnet[subnet]
@@ -124,14 +120,10 @@ def _is_in(place: Place, subnet: IPv4Network) -> bool:
 def _unambiguous(places: Sequence[Place]) -> tuple[Place, ...]:
     """The places whose entries can be judged. If containers share an address or a MAC, no entry is right,
     and that is reported as a fault of its own."""
-    reachable = [place for place in places if place.vtep]
     addresses = Counter(place.attachment.address for place in places)
     macs = Counter(place.attachment.mac for place in places)
-    return tuple(
-        p
-        for p in reachable
-        if p.attachment.mac and addresses[p.attachment.address] == macs[p.attachment.mac] == 1
-    )
+    unique = (p for p in places if addresses[p.attachment.address] == macs[p.attachment.mac] == 1)
+    return tuple(place for place in unique if place.vtep and place.attachment.mac)
 
 
 def _maybe_in_use(network: str, places: Places) -> frozenset[str]:
@@ -157,9 +149,9 @@ class _NamespaceEntries:
         self._host, self._network, self._space, self._device = host, network, space.name, device.name
         self._neighbours = {n.address: n for n in space.neighbours if n.device == device.name and n.mac}
         self._forwarding: dict[str, dict[str, bool]] = {}
-        for row in space.forwarding:
-            if row.device == device.name and row.vtep and row.mac != NOBODYS:
-                self._forwarding.setdefault(row.mac, {})[row.vtep] = row.permanent
+        for entry in space.forwarding:
+            if entry.device == device.name and entry.vtep and entry.mac != FLOOD_MAC:
+                self._forwarding.setdefault(entry.mac, {})[entry.vtep] = entry.permanent
         # Each host has entries for all containers, and nearly all are right.
         self._places = [
             p
@@ -169,15 +161,14 @@ class _NamespaceEntries:
             or self._forwarding.get(neighbour.mac) != {p.vtep: True}
         ]
 
-    def faults(self, known: frozenset[str], others: frozenset[str]) -> list[Fault]:
+    def faults(self, known: frozenset[str], others: frozenset[str]) -> Iterable[Fault]:
         """``known`` are addresses and MACs that are or may be in use. ``others`` are the VTEPs of engines
         that were not asked: entries to these may be right."""
-        faults: list[Fault] = []
         for place in self._places:
-            faults += self._of_local(place) if place.host == self._host else self._of_remote(place)
-        return [*faults, *self._of_nobody(known, others)]
+            yield from self._of_local(place) if place.host == self._host else self._of_remote(place)
+        yield from self._stale(known, others)
 
-    def without_neighbour_row(self, *, without: Iterable[str]) -> Iterable[Fault]:
+    def without_neighbour_entry(self, *, without: Iterable[str]) -> Iterable[Fault]:
         """Containers on other hosts that have no neighbour entry, except for the hosts in ``without``."""
         others = {self._host, *without}
         places = [
@@ -223,11 +214,11 @@ class _NamespaceEntries:
             neighbour = (attachment.address,) if attachment.address in self._neighbours else ()
             yield self._fault("rows.vtep", seen, matters, drop_neighbours=neighbour, drop_forwarding=away)
 
-    def _of_nobody(self, known: frozenset[str], others: frozenset[str]) -> Iterable[Fault]:
+    def _stale(self, known: frozenset[str], others: frozenset[str]) -> Iterable[Fault]:
         """These are notes: nothing is broken until another container gets the address, and only then can they
         be fixed."""
         away = {mac for mac, leads in self._forwarding.items() if others and not others.isdisjoint(leads)}
-        nobodys = {
+        unused = {
             mac: tuple(vtep for vtep, permanent in leads.items() if permanent)
             for mac, leads in self._forwarding.items()
             if mac not in known and mac not in away and any(leads.values())
@@ -240,12 +231,12 @@ class _NamespaceEntries:
 
         for address, neighbour in self._neighbours.items():
             if neighbour.permanent and address not in known and neighbour.mac not in away:
-                rows = nobodys.pop(neighbour.mac, ())
+                vteps = unused.pop(neighbour.mac, ())
                 yield left_over(
-                    f"{'neighbour and FDB entries' if rows else 'a neighbour entry'} for {address}", rows
+                    f"{'neighbour and FDB entries' if vteps else 'a neighbour entry'} for {address}", vteps
                 )
-        for mac, rows in nobodys.items():
-            yield left_over(f"an FDB entry for {mac}", rows)
+        for mac, vteps in unused.items():
+            yield left_over(f"an FDB entry for {mac}", vteps)
 
     def _fault(
         self,
@@ -257,16 +248,8 @@ class _NamespaceEntries:
         drop_neighbours: tuple[str, ...] = (),
         drop_forwarding: tuple[tuple[str, str], ...] = (),
     ) -> Fault:
-        step = MendRows(
-            self._host,
-            seen,
-            self._network,
-            self._space,
-            self._device,
-            write,
-            drop_neighbours,
-            drop_forwarding,
-        )
-        tell = note if check == "rows.neighbour" else error
+        where = self._network, self._space, self._device
+        step = MendRows(self._host, seen, *where, write, drop_neighbours, drop_forwarding)
+        make = note if check == "rows.neighbour" else error
         fix = "`fab repair` rewrites it" if write else "`fab repair` deletes it"
-        return Fault(tell(check, seen, matters=matters, fix=fix, host=self._host).about(others), (step,))
+        return Fault(make(check, seen, matters=matters, fix=fix, host=self._host).about(others), (step,))

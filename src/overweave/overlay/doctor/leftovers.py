@@ -6,15 +6,13 @@ engine can't create its own: ``error creating vxlan interface: file exists`` (li
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterator
 
 from overweave.core.findings import error
 from overweave.overlay.addresses import vxlan_port
 from overweave.overlay.preflight.foreign_vxlan import networks_by_vni, remedy
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.namespaces import FOLDER, Link, belongs, newest
-from overweave.remote.facts.store.records import Network
 from overweave.remote.facts.vxlan_devices import LIBNETWORKS
 from overweave.remote.steps import RemoveVxlan, Step
 
@@ -23,13 +21,13 @@ from .fault import Fault
 from .places import Places
 
 BLOCKS = "containers on this host can't join: error creating vxlan interface: file exists (libnetwork#1765)"
+REMOVES = "`fab repair` removes it"
 
 
-def devices(live: Live, places: Places) -> list[Fault]:
+def devices(live: Live, places: Places) -> Iterator[Fault]:
     """Devices in the host's own namespace or in a named one, with the VNI and port of a network. Only those
     that an engine has left are removed."""
-    faults = []
-    networks = {s.vni: n.name for n in _recorded_networks(live) for s in n.subnets}
+    networks = {s.vni: n.name for n in live.networks.values() for s in n.subnets}
     networks |= networks_by_vni(live.facts)
     port = vxlan_port(live.facts)
     for host, live_host in live.hosts.items():
@@ -47,32 +45,23 @@ def devices(live: Live, places: Places) -> list[Fault]:
                     if not _is_used(link):
                         inside = f"nsenter --net={path} " if path else ""
                         fix += f". If nobody needs the device: `{inside}ip link del {link.name}`"
-                    faults.append(Fault(error("vxlan.left", seen, matters=BLOCKS, fix=fix, host=host)))
+                    yield Fault(error("vxlan.left", seen, matters=BLOCKS, fix=fix, host=host))
                 else:
-                    fault = error(
-                        "vxlan.left", seen, matters=BLOCKS, fix="`fab repair` removes it", host=host
-                    )
-                    faults.append(Fault(fault, (RemoveVxlan(host, seen, path, link.name, link.vni),)))
-    return faults
+                    finding = error("vxlan.left", seen, matters=BLOCKS, fix=REMOVES, host=host)
+                    yield Fault(finding, (RemoveVxlan(host, seen, path, link.name, link.vni),))
 
 
-def namespaces(live: Live, places: Places) -> list[Fault]:
+def namespaces(live: Live, places: Places) -> Iterator[Fault]:
     """An overlay's namespace in Docker's folder with no container in it.
 
     It was left behind if its network is gone, or has a newer namespace. Without a vxlan device it is only
     half made: whatever the first cause was, the engine goes on failing with it until it restarts (measured).
     """
-    faults = []
     for host, live_host in live.hosts.items():
-        engine = live.facts.hosts[host].engine
-        if (
-            live_host.attachments is None
-            or live.records is None
-            or not isinstance(engine, Engine)
-            or engine.swarm
-        ):
+        engine = live.facts.engines.get(host)
+        if live_host.attachments is None or live.records is None or engine is None or engine.swarm:
             continue
-        known = {n.id: n.name for n in engine.networks} | {n.id: n.name for n in _recorded_networks(live)}
+        known = {n.id: n.name for n in engine.networks} | {n.id: n.name for n in live.networks.values()}
         for name, space in live_host.docker.items():
             if any(link.kind == "veth" for link in space.links):
                 continue
@@ -86,7 +75,7 @@ def namespaces(live: Live, places: Places) -> list[Fault]:
             )
             steps: tuple[Step, ...]
             if network and last and device is None:
-                seen = f"{described} is half made, and has no container"
+                seen = f"{described} is incomplete, and has no container"
                 fix, steps = restart_step(live, host, seen, engine)
             else:
                 seen = f"{described} {'has no container' if last else 'is beside a newer one'}"
@@ -94,13 +83,8 @@ def namespaces(live: Live, places: Places) -> list[Fault]:
                 vni = device.vni if device else 0
                 name = device.name if device else ""
                 steps = (RemoveVxlan(host, seen, path, name, vni, with_namespace=True),)
-                fix = "`fab repair` removes it"
-            faults.append(Fault(error("vxlan.namespace", seen, matters=BLOCKS, fix=fix, host=host), steps))
-    return faults
-
-
-def _recorded_networks(live: Live) -> Iterable[Network]:
-    return live.records.networks.values() if live.records else ()
+                fix = REMOVES
+            yield Fault(error("vxlan.namespace", seen, matters=BLOCKS, fix=fix, host=host), steps)
 
 
 def _is_used(link: Link) -> bool:

@@ -45,11 +45,10 @@ def outages(session: Session, facts: FleetFacts, red: Collection[tuple[str, str]
         facts = replace(facts, fleet=fleet, hosts={**facts.hosts, **more.all()})
     facts = replace(facts, machines=gather_machines(session, facts))
     live = Live(facts, {}, None)
-    checks, places = (preflight_findings, *OF_A_TUNNEL), find(live)
-    found = [
-        *routes.findings(facts, red),
-        *(one.finding for check in checks for one in check(live, places)),
-    ]
+    places = find(live)
+    faults = [*preflight_findings(live, places, besides=routes.findings)]
+    faults += (fault for check in OF_A_TUNNEL for fault in check(live, places))
+    found = [*routes.findings(facts, red), *(fault.finding for fault in faults)]
     return folded(filter(breaks, dict.fromkeys(found)), relays_of(facts))
 
 

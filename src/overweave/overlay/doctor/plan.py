@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from typing import TypeVar
 
 from overweave.core.findings import Severity
+from overweave.core.grouping import grouped
 from overweave.overlay.addresses import ENGINE_PORT
 from overweave.overlay.backend import backend_of
 from overweave.overlay.network import users_containers
@@ -39,21 +41,14 @@ from .places import find
 S = TypeVar("S")
 
 
-def steps_for_lost_hosts(faults: Sequence[Fault]) -> dict[str, tuple[DisconnectEndpoint, ...]]:
+def steps_for_lost_hosts(faults: Sequence[Fault]) -> dict[str, list[DisconnectEndpoint]]:
     """The steps that are right only if a host never comes back, by that host's address."""
-    by_address: dict[str, tuple[DisconnectEndpoint, ...]] = {}
-    for fault in faults:
-        for step in fault.remedies:
-            if isinstance(step, DisconnectEndpoint) and step.asks:
-                by_address[step.gone] = (*by_address.get(step.gone, ()), step)
-    return by_address
+    steps = (step for fault in faults for step in fault.remedies)
+    return grouped((step.gone, step) for step in steps if isinstance(step, DisconnectEndpoint) and step.asks)
 
 
 def plan_repair(
-    live: Live,
-    faults: Sequence[Fault],
-    gone: Collection[str] = (),
-    done: Iterable[Step] = (),
+    live: Live, faults: Iterable[Fault], gone: Collection[str] = (), done: Iterable[Step] = ()
 ) -> Plan:
     """The remedies of all faults, each once. ``gone``: addresses of hosts that won't come back. Steps in
     ``done`` that interrupted something are not repeated: they have not helped."""
@@ -68,23 +63,18 @@ def plan_repair(
     if tunnels := _of_kind(steps, InstallTunnel, lambda s: s.host):
         # Without its tunnel, all else on a host looks broken, and may be sound.
         return make_plan(Stage("tunnels", tunnels))
-    gossip = _of_kind(steps, JoinGossip, lambda s: "all")
-    holds = _of_kind(steps, HoldAddresses, lambda s: s.key)
-    rows = _of_kind(steps, MendRows, lambda s: s)
+    entries = _by_namespace(_of_kind(steps, MendRows, lambda s: s))
     disconnects = _of_kind(steps, DisconnectEndpoint, lambda s: s.endpoint)
-    devices = _of_kind(steps, RemoveVxlan, lambda s: (s.host, s.namespace, s.device))
-    rejoins = _of_kind(steps, RejoinNetwork, lambda s: (s.host, s.container, s.network))
-    restarts = _of_kind(steps, RestartEngine, lambda s: s.host)
     return make_plan(
         Stage("locked managers", _of_kind(steps, UnlockSwarm, lambda s: s.host)),
-        Stage("gossip", gossip),
-        Stage("addresses", holds),
-        Stage("rows", (*_of_kind(steps, TellLeft, lambda s: s), *_by_namespace(rows))),
+        Stage("gossip", _of_kind(steps, JoinGossip, lambda s: "all")),
+        Stage("addresses", _of_kind(steps, HoldAddresses, lambda s: s.key)),
+        Stage("rows", (*_of_kind(steps, TellLeft, lambda s: s), *entries)),
         Stage("stale endpoints", disconnects),
         Stage("addresses that stay", _reserved_again(live, disconnects)),
-        Stage("left devices", devices),
-        Stage("new addresses", rejoins),
-        *_restarts(live, restarts),
+        Stage("left devices", _of_kind(steps, RemoveVxlan, lambda s: (s.host, s.namespace, s.device))),
+        Stage("new addresses", _of_kind(steps, RejoinNetwork, lambda s: (s.host, s.container, s.network))),
+        *_restarts(live, _of_kind(steps, RestartEngine, lambda s: s.host)),
     )
 
 
@@ -103,7 +93,7 @@ def returning(plan: Plan) -> str:
 
 
 def by_interruption(plan: Plan) -> tuple[Plan, Plan]:
-    """The plan in two parts: what nobody notices, and what interrupts something, which needs a yes."""
+    """The plan in two parts: what is harmless, and what interrupts something, which needs a yes."""
     if returning(plan):
         return Plan(), plan
 
@@ -118,46 +108,31 @@ def by_interruption(plan: Plan) -> tuple[Plan, Plan]:
 
 def _of_kind(steps: Iterable[Step], kind: type[S], same: Callable[[S], Hashable]) -> tuple[S, ...]:
     """The steps of one kind. Of steps with the same key, the first one counts."""
-    by_key: dict[Hashable, S] = {}
-    for step in steps:
-        if isinstance(step, kind):
-            by_key.setdefault(same(step), step)
-    return tuple(by_key.values())
+    return tuple(group[0] for group in grouped((same(s), s) for s in steps if isinstance(s, kind)).values())
 
 
-def _by_namespace(steps: Iterable[MendRows]) -> tuple[MendRows, ...]:
+def _by_namespace(steps: Iterable[MendRows]) -> Iterator[MendRows]:
     """One step for each namespace and device: it fixes all of their entries in one or two round trips."""
-    groups: dict[tuple[str, str, str], list[MendRows]] = {}
-    for step in steps:
-        groups.setdefault((step.host, step.namespace, step.device), []).append(step)
-    return tuple(
-        MendRows(
-            host=group[0].host,
-            why=group[0].why
-            if len(group) == 1
-            else f"{len(group)} wrong or missing entries, such as {group[0].why}",
-            network=group[0].network,
-            namespace=namespace,
-            device=device,
-            write=tuple(dict.fromkeys(row for step in group for row in step.write)),
+    for group in grouped(((step.host, step.namespace, step.device), step) for step in steps).values():
+        several = f"{len(group)} wrong or missing entries, such as " if len(group) > 1 else ""
+        yield replace(
+            group[0],
+            why=several + group[0].why,
+            write=tuple(dict.fromkeys(entry for step in group for entry in step.write)),
             drop_neighbours=tuple(dict.fromkeys(a for step in group for a in step.drop_neighbours)),
             drop_forwarding=tuple(dict.fromkeys(f for step in group for f in step.drop_forwarding)),
         )
-        for (_, namespace, device), group in groups.items()
-    )
 
 
 def _reserved_again(live: Live, disconnects: Iterable[DisconnectEndpoint]) -> tuple[HoldAddresses, ...]:
     """Addresses to reserve again. When an engine disconnects an endpoint, it marks the address as free, even
     if something else has it: another container, one whose engine was not asked, or the gateway."""
     going = {step.endpoint for step in disconnects}
-    freed = {
-        (e.network, e.address) for e in (live.records.endpoints if live.records else ()) if e.id in going
-    }
+    freed = {(e.network, e.address) for e in live.endpoints if e.id in going}
     places = find(live)
     used = {place.key for place in places.live.values()}
     used |= {(e.network, e.address) for endpoints in places.unseen.values() for e in endpoints}
-    for network in live.records.networks.values() if live.records else ():
+    for network in live.networks.values():
         used |= {(network.id, subnet.gateway) for subnet in network.subnets}
     why = "another endpoint had the same address, and gave it back"
     kept = sorted(key for key in freed & used if key[1])

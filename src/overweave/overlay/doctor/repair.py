@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 
 from overweave.core.errors import Interrupted, OverweaveError, UsageError
 from overweave.overlay.backend import backend_of
+from overweave.overlay.converge import NotConverged, converge
 from overweave.overlay.gather import await_engines
 from overweave.overlay.proof.again import SWARM_SETTLE_SECONDS
 from overweave.overlay.session import Session
@@ -18,9 +20,6 @@ from overweave.remote.steps import InstallTunnel, JoinGossip, MendRows, Plan, St
 from .examine import examine
 from .fault import Checkup
 from .plan import by_interruption, plan_repair
-
-ROUNDS = 6
-"""How many plans may follow each other. What an engine lacks after its restart shows only then."""
 
 LONG_SECONDS = 1.0
 """After a question that took longer, what was seen before it may have changed."""
@@ -48,7 +47,7 @@ class Repair:
 
 
 def repair_entries(session: Session, world: World) -> Plan:
-    """Fix only the gossip and the FDB and neighbour entries, which nobody notices. Returns what was done."""
+    """Fix only the gossip and the FDB and neighbour entries, which is harmless. Returns what was done."""
     checkup, live = examine(session)
     plan = plan_repair(live, checkup.faults)
     entries = make_plan(*(stage for stage in plan.stages if _writes_entries(stage)))
@@ -76,7 +75,7 @@ def repair(
     ask: Ask,
     gone: Callable[[Checkup], Collection[str]] = lambda checkup: (),
 ) -> Repair:
-    """Fix what is wrong and can be explained, and check again; see `mend`.
+    """Fix what is wrong and can be explained, and check again; see `repair_in_rounds`.
 
     ``gone`` returns the addresses of hosts that won't come back. Only their endpoints are disconnected.
     """
@@ -97,23 +96,28 @@ def repair(
             session.progress("", "waiting until the engines have found each other")
             await_engines(session, SWARM_SETTLE_SECONDS)
 
-    return mend(examine_and_plan, act, show, ask, lambda: examine(session)[0])
+    return repair_in_rounds(examine_and_plan, act, show, ask, lambda: examine(session)[0])
 
 
-def mend(examine: Examine, act: Act, show: Show, ask: Ask, look: Callable[[], Checkup]) -> Repair:
-    """Fix in rounds: first what nobody notices, then what interrupts something, if ``ask`` allows it.
+def repair_in_rounds(
+    examine: Examine, act: Act, show: Show, ask: Ask, recheck: Callable[[], Checkup]
+) -> Repair:
+    """Fix in rounds: first what disrupts nothing, then what interrupts something, if ``ask`` allows it.
 
     ``show`` is given every plan before it is carried out. Ctrl-C ends the repair, and so does an error in a
-    plan that interrupts something. Then ``look`` sees how things are now. Raises only what the first check
+    plan that interrupts something. Then ``recheck`` sees how things are now. Raises only what the first check
     raises: any later error is in the result.
     """
-    checkup, plan = examine(())
-    repairing = _Repairing(examine, act, show, ask, before=checkup, now=checkup, left=plan)
+    before, plan = examine(())
+    state = _Repairing(examine, act, show, ask, now=before, left=plan)
     try:
-        refused = repairing.run()
+        # What is left after the last round shows in the result.
+        with contextlib.suppress(NotConverged):
+            converge(state.next_part(), state.carry_out, state.plan_again, confirm=state.confirm)
     except (OverweaveError, KeyboardInterrupt) as e:
-        return repairing.result(failed=repairing.check_after(_as_error(e), look))
-    return repairing.result(refused=refused, failed=repairing.failed)
+        if e is not state.refused:
+            state.failed = state.check_after(_as_error(e), recheck)
+    return Repair(before, Plan(tuple(state.stages)), state.done, state.now, state.refused, state.failed)
 
 
 def _as_error(error: OverweaveError | KeyboardInterrupt) -> OverweaveError:
@@ -124,7 +128,7 @@ def _as_error(error: OverweaveError | KeyboardInterrupt) -> OverweaveError:
 class _Repairing:
     """A repair under way: what is wrong ``now``, and the plan that is ``left``.
 
-    ``failed`` is the first error of a plan that nobody notices: what comes later may fix its cause, too.
+    ``failed`` is the first error of a harmless plan: what comes later may fix its cause, too.
     ``tried`` are steps of such plans that were done since the last interruption: they would not help now.
     ``shown`` and ``agreed`` are the interrupting plan that somebody has seen, and said yes to.
     """
@@ -133,78 +137,65 @@ class _Repairing:
     act: Act
     show: Show
     ask: Ask
-    before: Checkup
     now: Checkup
     left: Plan
     done: Done = field(default_factory=Done)
     stages: list[Stage] = field(default_factory=list)
     failed: OverweaveError | None = None
+    refused: UsageError | None = None
     tried: list[Step] = field(default_factory=list)
     shown: Plan | None = None
     agreed: Plan | None = None
 
-    def run(self) -> UsageError | None:
-        """Returns the no that ended it, if there was one."""
-        rounds = 0
-        while self.left and rounds < ROUNDS:
-            unnoticed, interrupting = by_interruption(self.left)
-            if any(step not in self.tried for step in unnoticed.steps):
-                self._fix_unnoticed(unnoticed, interrupting)
-            elif not interrupting:
-                return None
-            elif interrupting == self.agreed:
-                self._interrupt(interrupting)
-            else:
-                try:
-                    answered = self._ask_for(interrupting)
-                except UsageError as no:
-                    return no
-                if answered:
-                    # Nobody knows how long that took: the plan has to be the same after another check.
-                    self.agreed = self.shown = interrupting
-                    self._check_again()
-                    continue
-                self._interrupt(interrupting)
-            rounds += 1
-            self._check_again()
-        return None
+    def next_part(self) -> Plan:
+        harmless, interrupting = by_interruption(self.left)
+        return harmless if any(step not in self.tried for step in harmless.steps) else interrupting
 
-    def _fix_unnoticed(self, plan: Plan, interrupting: Plan) -> None:
-        self.show(self.now, self.left)
-        # That showed the rest, too: the question for it need not show it again.
-        self.shown = interrupting
-        self.tried += plan.steps
-        self.stages += plan.stages
+    def plan_again(self) -> Plan:
+        self.now, self.left = self.examine(self.done.steps)
+        return self.next_part()
+
+    def confirm(self, part: Plan) -> bool:
+        _, interrupting = by_interruption(self.left)
+        if part != interrupting:
+            self.show(self.now, self.left)
+            # That showed the rest, too: the question for it need not show it again.
+            self.shown = interrupting
+            return False
+        if part == self.agreed:
+            return False
+        if part != self.shown:
+            self.show(self.now, part)
         try:
-            self.act(plan, self.done)
+            answered = self.ask(part)
+        except UsageError as no:
+            self.refused = no
+            raise
+        if answered:
+            self.agreed = self.shown = part
+        return answered
+
+    def carry_out(self, part: Plan) -> None:
+        self.stages += part.stages
+        if by_interruption(part)[1]:
+            self.tried, self.agreed = [], None
+            self.act(part, self.done)
+            return
+        self.tried += part.steps
+        try:
+            self.act(part, self.done)
         except Interrupted:
             raise
         except OverweaveError as e:
             self.failed = self.failed or e
 
-    def _ask_for(self, plan: Plan) -> bool:
-        if plan != self.shown:
-            self.show(self.now, plan)
-        return self.ask(plan)
-
-    def _interrupt(self, plan: Plan) -> None:
-        self.tried, self.agreed = [], None
-        self.stages += plan.stages
-        self.act(plan, self.done)
-
-    def _check_again(self) -> None:
-        self.now, self.left = self.examine(self.done.steps)
-
-    def check_after(self, failed: OverweaveError, look: Callable[[], Checkup]) -> OverweaveError:
+    def check_after(self, failed: OverweaveError, recheck: Callable[[], Checkup]) -> OverweaveError:
         """See how things are after an error, but not after Ctrl-C. Returns the error to report: Ctrl-C during
         that check counts more."""
         if isinstance(failed, Interrupted):
             return failed
         try:
-            self.now = look()
+            self.now = recheck()
         except (OverweaveError, KeyboardInterrupt) as e:
             return last if isinstance(last := _as_error(e), Interrupted) else failed
         return failed
-
-    def result(self, *, refused: UsageError | None = None, failed: OverweaveError | None = None) -> Repair:
-        return Repair(self.before, Plan(tuple(self.stages)), self.done, self.now, refused, failed)

@@ -62,8 +62,5 @@ def _keeping_store(fault: Fault, missing: NotAsked) -> Fault:
 
 def _with_removal(finding: Finding) -> Fault:
     end = "" if finding.fix.endswith("?") else ";"
-    return Fault(
-        replace(
-            finding, fix=f"{finding.fix}{end} if it won't come back: `fab remove-host {finding.host} --dead`"
-        )
-    )
+    fix = f"{finding.fix}{end} if it won't come back: `fab remove-host {finding.host} --dead`"
+    return Fault(replace(finding, fix=fix))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from overweave.core.findings import Severity
 from overweave.overlay.backend import backend_of
 from overweave.overlay.layers import Layer, layer_of
@@ -53,12 +55,10 @@ GATHERED_ONCE = (Layer.ROUTE, Layer.FIREWALL)
 """A second pass would judge the same facts again."""
 
 
-def preflight_findings(live: Live, places: Places) -> list[Fault]:
+def preflight_findings(live: Live, places: Places, *, besides: Check | None = None) -> Iterator[Fault]:
     """Leaves out notes that matter only before a deployment."""
-    checks = (*OF_ALL, *backend_of(live.fleet).checks.standing())
-    return [
-        Fault(finding, moment=0 if layer_of(finding.check) in GATHERED_ONCE else MOMENT)
-        for check in checks
-        for finding in check(live.facts)
-        if finding.check not in REPORTED and (finding.severity is not Severity.NOTE or finding.check in SHOWN)
-    ]
+    for check in (*OF_ALL, *backend_of(live.fleet).checks.standing()):
+        for finding in () if check is besides else check(live.facts):
+            matters_now = finding.severity is not Severity.NOTE or finding.check in SHOWN
+            if matters_now and finding.check not in REPORTED:
+                yield Fault(finding, moment=0 if layer_of(finding.check) in GATHERED_ONCE else MOMENT)

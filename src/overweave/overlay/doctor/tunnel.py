@@ -31,23 +31,21 @@ GUARD_PARTS = {
 }
 
 
-def interfaces(live: Live, places: Places) -> list[Fault]:
+def interfaces(live: Live, places: Places) -> Iterator[Fault]:
     """Tunnels that don't run as their files say."""
     if not live.fleet.tunnel:
-        return []
-    faults = []
+        return
     for name in live.fleet.names:
         host = live.facts.hosts[name]
         if not host.tunnel.settings:
             seen, matters = "it has no tunnel", "the overlay is to be encrypted"
-            faults.append(Fault(error("tunnel.missing", seen, matters=matters, fix=DEPLOY, host=name)))
+            yield Fault(error("tunnel.missing", seen, matters=matters, fix=DEPLOY, host=name))
             continue
         files = files_for(host.tunnel.settings)
         for one in (*_unlike_files(host), *_unguarded(host)):
-            faults.append(Fault(one, (InstallTunnel(name, one.seen, files, host.tunnel.files),)))
+            yield Fault(one, (InstallTunnel(name, one.seen, files, host.tunnel.files),))
         if is_up(host) and host.tunnel.detour and host.tunnel.detour.immovable:
-            faults.append(Fault(_in_the_way(host, host.tunnel.detour)))
-    return faults
+            yield Fault(_misrouted(host, host.tunnel.detour))
 
 
 def _is_of_version_1(tunnel: TunnelFacts) -> bool:
@@ -72,13 +70,13 @@ def _unguarded(host: HostFacts) -> Iterator[Finding]:
         if not tunnel.tools.nft:
             fix = f"{DEPLOY} installs nftables"
         if "table" in lacks:
-            matters = f"strangers reach the overlay's ports, and {LEAKS}"
+            matters = f"other machines reach the overlay's ports, and {LEAKS}"
             yield error("tunnel.guard", seen, matters=matters, fix=fix, host=host.name)
         else:
             yield warning("tunnel.guard", seen, matters=LEAKS, fix=fix, host=host.name)
 
 
-def _in_the_way(host: HostFacts, detour: Detour) -> Finding:
+def _misrouted(host: HostFacts, detour: Detour) -> Finding:
     matters = "its guard drops these packets, so it is cut off"
     if {"table", "policies"} <= set(host.tunnel.unguarded) or _is_of_version_1(host.tunnel):
         matters = "its packets may leave in clear"
@@ -114,7 +112,7 @@ def _unlike_files(host: HostFacts) -> Iterator[Finding]:
         yield error("tunnel.mtu", seen, matters="large packets are split or lost", fix=REPAIR, host=name)
     detour = tunnel.detour or (Detour() if tunnel.routes.whole and not tunnel.routed else None)
     if detour and not detour.immovable:
-        yield _in_the_way(host, detour)
+        yield _misrouted(host, detour)
     if tunnel.stops_relaying:
         seen = f"it relays for other hosts, but {' and '.join(tunnel.stops_relaying)}"
         matters = "hosts that reach each other only through it may be cut off"
@@ -123,7 +121,7 @@ def _unlike_files(host: HostFacts) -> Iterator[Finding]:
 
 def routes(live: Live, places: Places) -> list[Fault]:
     """Hosts that have a tunnel, and have not moved into it."""
-    seen, matters = "its overlay goes past the tunnel", "its packets leave in clear"
+    seen, matters = "its overlay bypasses the tunnel", "its packets leave in clear"
     return [
         Fault(replace(error("tunnel.routes", seen, matters=matters, fix=DEPLOY, host=name), breaks=Outage(0)))
         for name in unrouted(live.facts)
@@ -140,13 +138,13 @@ def peers(live: Live, places: Places) -> list[Fault]:
 def _of_peers(host: HostFacts, up: list[HostFacts]) -> Iterator[Finding]:
     tunnel = host.tunnel
     assert tunnel.running
-    ways = {address: entry for entry in tunnel.entries for address in entry.allowed}
+    by_address = {address: entry for entry in tunnel.entries for address in entry.allowed}
     running = {peer.key: peer for peer in tunnel.running.peers}
     unknown = []
     for other in up:
         assert other.tunnel.settings
         address = str(other.tunnel.settings.address.ip)
-        entry = ways.get(address)
+        entry = by_address.get(address)
         if other is host or (entry and entry.allowed[0] != address):
             continue
         if entry is None or entry.key != other.tunnel.key:
@@ -155,23 +153,15 @@ def _of_peers(host: HostFacts, up: list[HostFacts]) -> Iterator[Finding]:
             if not tunnel.answers(peer) and entry.begins:
                 yield _silent(host, other, one_line(peer.endpoint or entry.endpoint, 100))
             elif tunnel.answers(peer) and has_moved(other, entry.endpoint, peer.endpoint):
-                yield warning(
-                    "tunnel.endpoint",
-                    one_line(f"{other.name} has moved from {entry.endpoint} to {peer.endpoint}"),
-                    matters="the tunnel has followed it, and looks at the old address after a boot",
-                    fix=DEPLOY,
-                    host=host.name,
-                )
+                seen = one_line(f"{other.name} has moved from {entry.endpoint} to {peer.endpoint}")
+                matters = "the tunnel has followed it, but tries the old address after a boot"
+                yield warning("tunnel.endpoint", seen, matters=matters, fix=DEPLOY, host=host.name)
     if unknown:
         seen = f"its tunnel does not know the key of {some(unknown)}"
         yield error("tunnel.peer", seen, matters=CUT_OFF, fix=DEPLOY, host=host.name).about(unknown)
 
 
 def _silent(host: HostFacts, other: HostFacts, endpoint: str) -> Finding:
-    return error(
-        "tunnel.handshake",
-        f"no handshake with {other.name} at {endpoint} in the last three minutes",
-        matters=CUT_OFF,
-        fix=f"let firewalls pass UDP to {endpoint}; {DEPLOY} looks for another path",
-        host=host.name,
-    ).about([other.name])
+    seen = f"no handshake with {other.name} at {endpoint} in the last three minutes"
+    fix = f"let firewalls pass UDP to {endpoint}; {DEPLOY} looks for another path"
+    return error("tunnel.handshake", seen, matters=CUT_OFF, fix=fix, host=host.name).about([other.name])

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from functools import lru_cache
 from ipaddress import ip_address, ip_network
 
 from .rules import ALWAYS, NEVER, UNKNOWN, Act, Chain, Condition, Rule, Span, Table, Tool, What
@@ -27,6 +27,21 @@ WITHOUT_MEANING = frozenset(
 """Modules that match nothing by themselves, only by their options."""
 
 SYN_OUT_OF = frozenset({"FIN", "SYN", "RST", "ACK", "PSH", "URG", "ALL"})
+
+ADDRESSES = {
+    "-s": What.SOURCE,
+    "--src-range": What.SOURCE,
+    "-d": What.DESTINATION,
+    "--dst-range": What.DESTINATION,
+}
+PORTS = {
+    "--dport": What.PORT,
+    "--dports": What.PORT,
+    "--sport": What.SOURCE_PORT,
+    "--sports": What.SOURCE_PORT,
+}
+INTERFACES = {"-i": What.INTO, "-o": What.OUT_OF}
+ADDRESS_TYPES = {"--dst-type": What.TO_HOST, "--src-type": What.FROM_HOST}
 
 
 def parse_iptables(text: str, tool: Tool, family: str = "ip") -> list[Table]:
@@ -60,100 +75,65 @@ def _chains(table: str, policies: dict[str, str], rules: dict[str, list[Rule]]) 
     }
 
 
+@lru_cache(maxsize=4096)
 def _rule(text: str) -> Rule:
+    """Hosts share most of their rules, and shlex is slow."""
     try:
-        words = shlex.split(text)[2:]
+        words = iter((shlex.split(text) if re.search(r"""["'\\]""", text) else text.split())[2:])
     except ValueError:
         return Rule(text, (UNKNOWN,), Act.UNKNOWN)
-    reading = _Reading(words)
-    reading.run()
-    return Rule(text, tuple(reading.conditions), reading.act, reading.target)
+    conditions: list[Condition] = []
+    negated = False
+    for word in words:
+        if word in ("-j", "-g"):
+            target = next(words, "")
+            if target in HARMLESS:
+                break
+            return Rule(
+                text, tuple(conditions), ACTS.get(target, Act.GOTO if word == "-g" else Act.JUMP), target
+            )
+        if condition := _condition(word, lambda: next(words, ""), negated):
+            conditions.append(condition)
+        negated = word == "!"
+    return Rule(text, tuple(conditions), Act.NOTHING)
 
 
-@dataclass
-class _Reading:
-    """Reads the words of one rule from left to right."""
+def _condition(word: str, value: Callable[[], str], negated: bool) -> Condition | None:
+    """The condition of an option, if it has one. ``value`` takes the rule's next word."""
+    match word:
+        case "-p":
+            protocol = value()
+            name = PROTOCOLS.get(protocol, protocol)
+            return (
+                ALWAYS if name in ("all", "0") else Condition(What.PROTOCOL, names=(name,), negated=negated)
+            )
+        case _ if word in ADDRESSES:
+            return _addresses(ADDRESSES[word], value(), negated)
+        case _ if word in PORTS:
+            return _ports(PORTS[word], value(), negated)
+        case _ if word in INTERFACES:
+            return Condition(INTERFACES[word], names=(re.sub(r"\+$", "*", value()),), negated=negated)
+        case _ if word in ADDRESS_TYPES:
+            return Condition(ADDRESS_TYPES[word], negated=negated) if value() == "LOCAL" else UNKNOWN
+        case "--ctstate" | "--state":
+            return Condition(What.STATE, names=tuple(value().lower().split(",")), negated=negated)
+        case "--tcp-flags":
+            return _flags(value(), value(), negated)
+        case "--comment":
+            value()
+            return None
+        case "-f":
+            return ALWAYS if negated else NEVER
+        case "--rt-type":
+            # No packet of ours has a routing header. ufw drops those before anything else.
+            value()
+            return NEVER
+        case "-m":
+            return None if value() in WITHOUT_MEANING else UNKNOWN
+    # Any other word is "!", or the value of an unknown option, which has already given an unknown condition.
+    return UNKNOWN if word.startswith("-") else None
 
-    words: list[str]
-    conditions: list[Condition] = field(default_factory=list)
-    act: Act = Act.NOTHING
-    target: str = ""
-
-    def run(self) -> None:
-        negated = False
-        while self.words:
-            word = self.words.pop(0)
-            if word == "!":
-                negated = True
-                continue
-            if word in ("-j", "-g"):
-                self._goes(word, self._value())
-                return
-            self.conditions += self._read(word, negated)
-            negated = False
-
-    def _value(self) -> str:
-        return self.words.pop(0) if self.words else ""
-
-    def _goes(self, word: str, target: str) -> None:
-        if target in HARMLESS:
-            return
-        self.act = ACTS.get(target, Act.GOTO if word == "-g" else Act.JUMP)
-        self.target = target
-
-    def _read(self, word: str, negated: bool) -> Iterator[Condition]:
-        match word:
-            case "-p":
-                value = self._value()
-                name = PROTOCOLS.get(value, value)
-                yield (
-                    ALWAYS
-                    if name in ("all", "0")
-                    else Condition(What.PROTOCOL, names=(name,), negated=negated)
-                )
-            case "-s":
-                yield _addresses(What.SOURCE, self._value(), negated)
-            case "-d":
-                yield _addresses(What.DESTINATION, self._value(), negated)
-            case "--src-range":
-                yield _addresses(What.SOURCE, self._value(), negated)
-            case "--dst-range":
-                yield _addresses(What.DESTINATION, self._value(), negated)
-            case "-i":
-                yield Condition(What.INTO, names=(_prefix(self._value()),), negated=negated)
-            case "-o":
-                yield Condition(What.OUT_OF, names=(_prefix(self._value()),), negated=negated)
-            case "--dport" | "--dports":
-                yield _ports(What.PORT, self._value(), negated)
-            case "--sport" | "--sports":
-                yield _ports(What.SOURCE_PORT, self._value(), negated)
-            case "--ctstate" | "--state":
-                states = tuple(self._value().lower().split(","))
-                yield Condition(What.STATE, names=states, negated=negated)
-            case "--dst-type":
-                yield _local(self._value(), What.TO_HOST, negated)
-            case "--src-type":
-                yield _local(self._value(), What.FROM_HOST, negated)
-            case "--tcp-flags":
-                yield _flags(self._value(), self._value(), negated)
-            case "--comment":
-                self._value()
-            case "-f":
-                yield ALWAYS if negated else NEVER
-            case "--rt-type":
-                # No packet of ours has a routing header. ufw drops those before anything else.
-                self._value()
-                yield NEVER
-            case "-m":
-                if self._value() not in WITHOUT_MEANING:
-                    yield UNKNOWN
-            case _ if word.startswith("-"):
-                yield UNKNOWN
-            # Any other word is the value of an unknown option, which has already given an unknown condition.
-
-
-def _prefix(interface: str) -> str:
-    return f"{interface[:-1]}*" if interface.endswith("+") else interface
+    # Any other word is the value of an unknown option, which has already given an unknown condition.
 
 
 def _addresses(what: What, text: str, negated: bool) -> Condition:
@@ -177,13 +157,6 @@ def _ports(what: What, text: str, negated: bool) -> Condition:
             return UNKNOWN
         spans.append((int(low), int(high or low)))
     return Condition(what, spans=tuple(spans), negated=negated)
-
-
-def _local(kinds: str, here: What, negated: bool) -> Condition:
-    """Whether an address is of a kind, such as LOCAL. ``here`` is the side of the packet that has it."""
-    if kinds == "LOCAL":
-        return Condition(here, negated=negated)
-    return UNKNOWN
 
 
 def _flags(mask: str, wanted: str, negated: bool) -> Condition:

@@ -12,7 +12,7 @@ RULES_LIMIT = 100_000
 DEPTH_LIMIT = 100
 """The most chains inside each other. Kernels allow 16."""
 GUARD = "overweave"
-"""Our own tables. They drop what goes past the tunnel, so the fault is the route and never their rule."""
+"""Our own tables. They drop what bypasses the tunnel, so the fault is the route and never their rule."""
 
 
 @dataclass(frozen=True)
@@ -96,7 +96,7 @@ class _Walk:
             fits = _all(condition.holds(self._packet) for condition in rule.conditions)
             if fits is False:
                 continue
-            goes_on = fits is None
+            continues = fits is None
             match rule.act:
                 case Act.ACCEPT:
                     accepted = True
@@ -111,13 +111,13 @@ class _Walk:
                     if rule.act is Act.GOTO:
                         at_end |= inner.at_end
                     else:
-                        goes_on |= inner.at_end
+                        continues |= inner.at_end
                 case Act.NOTHING:
-                    goes_on = True
+                    continues = True
                 case _:
-                    accepted, goes_on = True, True
+                    accepted, continues = True, True
                     drops.append(rule)
-            if not goes_on:
+            if not continues:
                 return _Outcome(accepted, at_end, (*drops[:1], *drops[1:][-1:]))
         return _Outcome(accepted, True, (*drops[:1], *drops[1:][-1:]))
 

@@ -10,6 +10,8 @@ from dataclasses import replace
 from ipaddress import ip_address, ip_network
 from typing import Any
 
+from overweave.core.grouping import grouped
+
 from .rules import ALWAYS, NEVER, UNKNOWN, Act, Chain, Condition, Rule, Span, Table, Tool, What
 
 FAMILIES = ("ip", "ip6", "inet", "netdev")
@@ -40,6 +42,7 @@ META = {
 NETWORK_PROTOCOLS = {"ipv4": "ip", "ip": "ip", "ipv6": "ip6", "ip6": "ip6", "arp": "arp"}
 STATUS = {"dnat": "dnat", "snat": "snat", "seen-reply": "established", "assured": "established"}
 NUMBERS = (What.SOURCE, What.DESTINATION, What.PORT, What.SOURCE_PORT)
+PROTOCOLS = {6: "tcp", 17: "udp"}
 
 Json = Any
 Key = tuple[str, str]
@@ -75,10 +78,7 @@ def _texts(listing: str) -> dict[tuple[str, str, int], str]:
 class _Ruleset:
     def __init__(self, objects: list[Json], texts: Mapping[tuple[str, str, int], str]) -> None:
         self._texts = texts
-        self._of_kind: dict[str, list[Json]] = {}
-        for entry in objects:
-            for kind, value in entry.items():
-                self._of_kind.setdefault(kind, []).append(value)
+        self._of_kind = grouped(item for entry in objects for item in entry.items())
         self._sets = {
             (str(s["family"]), str(s["table"]), str(s["name"])): list(s.get("elem") or ())
             for kind in ("set", "map")
@@ -104,11 +104,7 @@ class _Ruleset:
                 VERDICTS.get(str(raw.get("policy") or "accept"), Act.ACCEPT),
                 priority if isinstance(priority, int) else 0,
             )
-        return [
-            Table(Tool.NFT, family, name, chains_of_table)
-            for (family, name), chains_of_table in chains.items()
-            if family in FAMILIES
-        ]
+        return [Table(Tool.NFT, *key, its) for key, its in chains.items() if key[0] in FAMILIES]
 
     def _rules(self, key: Key, raw: Json) -> Iterator[Rule]:
         """Yields several rules for one that looks up its verdict in a map."""
@@ -178,9 +174,7 @@ class _Ruleset:
 
 def _value(element: Json) -> Json:
     """A value without what a set stores with it, such as a timeout."""
-    if isinstance(element, dict) and "elem" in element:
-        return element["elem"]["val"]
-    return element
+    return element["elem"]["val"] if isinstance(element, dict) and "elem" in element else element
 
 
 def _conditions(left: Json, values: list[Json]) -> Iterator[Condition]:
@@ -259,9 +253,6 @@ def _span(value: Json) -> Span | None:
     except ValueError:
         return None
     return None
-
-
-PROTOCOLS = {6: "tcp", 17: "udp"}
 
 
 def _name(value: Json) -> str | None:

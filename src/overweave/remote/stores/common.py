@@ -11,17 +11,8 @@ from overweave.core.model import OWN_LOG, SPEC_LABEL, spec_digest
 
 FOLDER = "/etc/overweave"
 TLS = f"{FOLDER}/tls.pem"
-"""A host's key, its certificate, and the authorities that it trusts: see `certificates`."""
+"""A host's key, its certificate, and the CAs that it trusts: see `certificates`."""
 LOOPBACK = "127.0.0.1"
-
-
-@dataclass(frozen=True)
-class StoreContainer:
-    """``digest`` changes with every setting for which the container must be replaced."""
-
-    image: str
-    spec: dict[str, Any]
-    digest: str
 
 
 @dataclass(frozen=True)
@@ -58,7 +49,7 @@ def without(config: str, at_its_start: Collection[str]) -> dict[str, Any]:
 
 def container(
     image: str, program: str, arguments: Sequence[str], volume: str, lasting: Mapping[str, Any]
-) -> StoreContainer:
+) -> dict[str, Any]:
     """The body of ``POST /containers/create``. ``volume`` is its name and mount point. ``lasting`` are other
     settings for which the container must be replaced.
 
@@ -87,5 +78,4 @@ def container(
     # own user namespace can share the host's network. A container that already runs needs neither, so the
     # digest ignores them.
     starts = {"LogConfig": OWN_LOG, "UsernsMode": "host"}
-    spec |= {"HostConfig": spec["HostConfig"] | starts, "Labels": {SPEC_LABEL: digest}}
-    return StoreContainer(image, spec, digest)
+    return spec | {"HostConfig": spec["HostConfig"] | starts, "Labels": {SPEC_LABEL: digest}}

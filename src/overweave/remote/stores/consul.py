@@ -11,7 +11,7 @@ from overweave.core.model import Store
 from overweave.core.store_versions import numbers
 
 from . import common
-from .common import Listener, StoreContainer
+from .common import Listener
 
 CONTAINER = "consul"
 VOLUME = "overweave-consul"
@@ -76,7 +76,7 @@ def config(
     """The text of a host's configuration file.
 
     HTTP listens on loopback only, HTTPS also on a server's advertise address. Agents accept only certificates
-    of the fleet's authority, from each other and for HTTPS. The TLS settings have their names from before
+    of the fleet's CA, from each other and for HTTPS. The TLS settings have their names from before
     1.12, which newer versions also accept (agent/config/deprecated.go).
     With ``raft_multiplier = 1`` the servers elect a leader in 1-2 s instead of 7-10 (measured). An agent that
     stops with its engine does not leave, because a server that leaves takes itself out of the quorum.
@@ -142,7 +142,7 @@ def lasting(config: str) -> dict[str, Any]:
     return common.without(config, AT_ITS_START)
 
 
-def container(store: Store, config: str) -> StoreContainer:
+def container(store: Store, config: str) -> dict[str, Any]:
     """The body of ``POST /containers/create`` for a host with that configuration file. The container is not
     replaced if only the list of servers changes: see `AT_ITS_START`."""
     return common.container(store.image, "consul", arguments(), f"{VOLUME}:/consul/data", lasting(config))

@@ -1,7 +1,7 @@
 """etcd on a host: its settings and its container, which uses the host's network and a named volume.
 
 Only hosts with a server run etcd, because an engine accepts a list of all servers. There are no tokens: a
-certificate of the fleet's authority is enough.
+certificate of the fleet's CA is enough.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from typing import Any
 from overweave.core.model import Store
 
 from . import common
-from .common import FOLDER, LOOPBACK, TLS, Listener, StoreContainer
+from .common import FOLDER, LOOPBACK, TLS, Listener
 
 CONTAINER = "etcd"
 VOLUME = "overweave-etcd"
 CONFIG = f"{FOLDER}/etcd.json"
 TRUSTED = f"{FOLDER}/trusted.pem"
-"""A file with the authorities only. etcd reads every block of it as a certificate (pkg/tlsutil, 3.4), and
+"""A file with the CAs only. etcd reads every block of it as a certificate (pkg/tlsutil, 3.4), and
 `TLS` also has a key."""
 DATA = "/var/lib/etcd"
 PEER_PORT = 2380
@@ -90,7 +90,7 @@ def servers_of(flags: str) -> tuple[str, ...]:
     return tuple(peer.rpartition(":")[0] for peer in match[1].split(",")) if match else ()
 
 
-def container(store: Store, config: str) -> StoreContainer:
+def container(store: Store, config: str) -> dict[str, Any]:
     """The body of ``POST /containers/create`` for a host with that configuration file. The container is not
     replaced if only the list of servers changes: see `AT_ITS_START`."""
     lasting = common.without(config, AT_ITS_START)

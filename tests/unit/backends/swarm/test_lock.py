@@ -101,4 +101,4 @@ def test_a_swarm_that_is_begun_locks_its_managers_at_once():
     site = Site(inventory_of(3, backend="swarm", store={}, swarm={"autolock": True}))
     plan = deployment(site.facts())
     (step,) = (s for s in plan.steps if isinstance(s, ChangeAutolock))
-    assert (step.host, step.on, step.why) == ("host1", True, "keep that: `fab swarm-unlock-key FILE`")
+    assert (step.host, step.on, step.why) == ("host1", True, "save the key: `fab swarm-unlock-key FILE`")

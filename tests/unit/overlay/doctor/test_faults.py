@@ -220,7 +220,8 @@ def test_rows_of_a_container_that_is_gone_are_told_and_left_to_the_engine(overla
     its = fault.finding
     assert (its.check, its.severity, its.host, its.seen) == ("rows.stale", "note", "host1", seen)
     assert (
-        its.matters == "a container that gets this address on another host is dead to this one (moby#52661)"
+        its.matters
+        == "a container that gets this address on another host is unreachable from this one (moby#52661)"
     )
     assert its.fix == (
         "leave it: the engine keeps track of it, and `fab repair` fixes it once a container has the address"
@@ -682,7 +683,7 @@ def test_addresses_in_use_that_the_store_would_give_away_are_held(overlay):
     overlay.tree[f"{store_records.SUBNETS}10.211.0.0/16/"] = mask(2)
     fault = only(overlay)
     assert fault.finding.seen == (
-        "the store holds 10.211.0.3, 10.211.0.4 of 10.211.0.0/16 to be free, but containers use them"
+        "the store marks 10.211.0.3, 10.211.0.4 of 10.211.0.0/16 as free, but containers use them"
     )
     (step,) = fault.remedies
     assert isinstance(step, HoldAddresses)
@@ -773,7 +774,7 @@ def test_a_half_made_namespace_needs_its_engine_restarted(overlay):
     del overlay.tree[endpoint_key("2" * 64)]
     overlay.spaces[2] = {SPACE: replace(space(2), links=(link("br0", "bridge"),))}
     fault = next(f for f in overlay.faults() if f.finding.check == "vxlan.namespace")
-    assert fault.finding.seen == f"namespace {SPACE} of network overweave is half made, and has no container"
+    assert fault.finding.seen == f"namespace {SPACE} of network overweave is incomplete, and has no container"
     assert [type(step) for step in fault.remedies] == [RestartEngine]
 
 
@@ -799,7 +800,7 @@ def test_what_a_journal_says_is_a_note(overlay):
     fault = only(overlay)
     assert (fault.finding.severity, fault.finding.seen) == (
         "note",
-        "the engine has said since its start: another vxlan device had the VNI and port of a network "
+        "the engine has logged since its start: another vxlan device had the VNI and port of a network "
         "(moby/libnetwork#1765)",
     )
 

@@ -172,7 +172,7 @@ def test_endpoints_of_a_host_that_may_come_back_stay_until_somebody_says_that_it
     assert not plan(overlay, {vtep(2)})
     (step,) = plan(overlay, {vtep(3)}).steps
     assert (step.name, step.gone) == ("app-host3", vtep(3))
-    assert steps_for_lost_hosts(overlay.faults()) == {vtep(3): (step,)}
+    assert steps_for_lost_hosts(overlay.faults()) == {vtep(3): [step]}
 
 
 def test_rows_of_two_devices_in_one_namespace_are_two_steps():

@@ -6,7 +6,7 @@ import pytest
 
 from overweave.core.errors import EngineError, Interrupted, UsageError
 from overweave.overlay.doctor.fault import Checkup
-from overweave.overlay.doctor.repair import mend
+from overweave.overlay.doctor.repair import repair_in_rounds
 from overweave.remote.steps import MendRows, Plan, RejoinNetwork, Stage, make_plan
 
 ROWS = Stage("rows", (MendRows("host1", "rows", "n", "1-a", "vxlan0"),))
@@ -46,7 +46,7 @@ class Network:
         return " ".join(getattr(step, "container", step.host) for step in plan.steps)
 
     def repair(self):
-        result = mend(
+        result = repair_in_rounds(
             self.examined,
             self.act,
             lambda found, plan: self.said.append(f"show {self.named(plan)}"),

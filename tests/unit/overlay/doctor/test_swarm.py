@@ -98,7 +98,7 @@ def test_hosts_that_never_were_in_a_swarm_are_not_told_to_force_one(overlay):
         box.member = {}
     overlay.site.nodes = {}
     first, *_ = overlay.faults()
-    assert words(first)[-1] == "`fab deploy-overlay` begins a swarm: no engine is in one"
+    assert words(first)[-1] == "`fab deploy-overlay` initializes a swarm: no engine is in one"
 
 
 def test_a_swarm_without_a_leader(overlay):
@@ -244,7 +244,7 @@ def test_an_engine_that_does_not_see_another_in_the_gossip_of_a_network(overlay)
         "swarm.gossip",
         "host1",
         "the engine does not see host2, host3 in the gossip of overweave",
-        "containers that start while it is split are dead to each other",
+        "containers that start while it is split can't reach each other",
         GOSSIP_FIX,
     )
     assert only(overlay).moment == swarm.SECONDS

@@ -42,7 +42,7 @@ def test_a_whole_tunnel_has_no_fault():
         ({"running": None}, "its tunnel is down", True, "DOWN"),
         ({"enabled": False}, "overweave-tunnel.service is disabled", True, "2 of 2"),
         ({"routed": False}, "the routes that lead its overlay into the tunnel are gone", True, "BYPASSED"),
-        ({"routes": Routes()}, "its overlay goes past the tunnel", False, "BYPASSED"),
+        ({"routes": Routes()}, "its overlay bypasses the tunnel", False, "BYPASSED"),
         ({"now": 181}, "no handshake with host3 at 10.0.0.13:51820", False, "0 of 2"),
     ],
 )

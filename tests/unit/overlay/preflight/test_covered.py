@@ -66,7 +66,7 @@ def test_a_bridge_on_the_network_that_ssh_comes_from():
 def test_a_pool_of_the_inventory_that_covers_somebody(peer, severity):
     """Its first /24 is given to ingress at once."""
     site = Site(inventory_of(2, **IN_A_SWARM, swarm={"pool": "10.30.0.0/16"}))
-    assert pools(site.facts()) == []
+    assert list(pools(site.facts())) == []
     site.boxes["host2"].connected = [peer]
     (found,) = pools(site.facts())
     seen = f"`swarm: pool:` is 10.30.0.0/16, and host2 has a connection with {peer}"

@@ -111,7 +111,7 @@ def test_a_container_that_has_ended_by_the_second_look_is_not_told():
     known = dict(seen.remembered)
     known["host1"] = replace(known["host1"], joined=known["host1"].joined[1:])
     assert seen.remembered["host1"].joined[0].container == "web"
-    assert records(replace(seen, remembered=known)) == []
+    assert list(records(replace(seen, remembered=known))) == []
 
 
 def test_containers_of_a_swarm_and_on_networks_of_the_host_itself_are_left_out():
@@ -137,7 +137,7 @@ def test_a_network_that_an_engine_has_from_another_store_is_not_lost():
 
 def test_where_only_our_own_are_on_it_it_is_deployed_anew():
     seen = facts(users=False)
-    assert records(seen) == []
+    assert list(records(seen)) == []
     assert networks_are_gone(seen)
     steps = plan_deployment(seen).steps
     why = "its store is gone with all data, and it would go on with what it remembers of it"

@@ -95,7 +95,7 @@ def test_nodes_of_a_swarm_may_have_one_name():
 
 ENDS = (
     "`docker swarm leave --force` ends that swarm, with its services, networks, secrets and configs; then "
-    "`fab deploy-overlay` begins another"
+    "`fab deploy-overlay` initializes another"
 )
 ANEW = "`fab replace-address host2` lets it leave and join again, with its containers"
 
@@ -118,7 +118,7 @@ def test_a_swarm_that_was_begun_at_loopback():
         (
             "error",
             "host1",
-            "its swarm was begun at 127.0.0.1, where no other host reaches it",
+            "its swarm was initialized at 127.0.0.1, where no other host reaches it",
             "none can join, and nothing changes that address (docker/for-linux#523)",
             ENDS,
         )

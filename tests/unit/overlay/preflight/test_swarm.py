@@ -34,7 +34,7 @@ def found(check, made):
 
 def test_clean_engines_and_those_of_one_swarm_are_fine():
     for made in (site(), deployed(inventory_of(3, **SWARM))):
-        assert engine_support(made.facts()) == membership(made.facts()) == []
+        assert engine_support(made.facts()) == list(membership(made.facts())) == []
 
 
 RELOAD = "`systemctl reload docker`"
@@ -255,7 +255,7 @@ def test_a_manager_that_is_down_starts_before_anybody_is_told_to_name_it():
     made = deployed(inventory_of(2, **SWARM))
     made.boxes["host1"].running = False
     assert made.facts().swarm is None
-    assert membership(made.facts()) == []
+    assert list(membership(made.facts())) == []
 
 
 def test_an_engine_of_another_swarm():

@@ -131,4 +131,4 @@ def test_a_swarm_gets_its_address_back_with_the_tunnel():
     box = site.boxes["host2"]
     box.tunnel = replace(box.tunnel, running=None, active=False)
     del box.interfaces[INTERFACE]
-    assert known_by(site.facts()) == []
+    assert list(known_by(site.facts())) == []

@@ -29,10 +29,13 @@ def config(store=STORE, **more):
     return json.loads(text(store, **more))
 
 
+def digest(container):
+    return container["Labels"][SPEC_LABEL]
+
+
 def test_the_container_whole():
     found = store_container()
-    assert found.image == "consul:1.8.7"
-    assert found.spec == {
+    assert found == {
         "Image": "consul:1.8.7",
         "Entrypoint": ["consul"],
         "Cmd": [
@@ -55,12 +58,12 @@ def test_the_container_whole():
             "LogConfig": {"Type": "json-file", "Config": {"max-size": "10m", "max-file": "3"}},
             "UsernsMode": "host",
         },
-        "Labels": {SPEC_LABEL: found.digest},
+        "Labels": {SPEC_LABEL: digest(found)},
     }
 
 
 def test_containers_of_earlier_deployments_are_not_made_anew():
-    assert store_container().digest == "d579ef2a548601aa"
+    assert digest(store_container()) == "d579ef2a548601aa"
 
 
 THREE = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
@@ -136,15 +139,15 @@ def test_the_digest_changes_with_everything_and_with_nothing_else():
         store_container(server=False),
         store_container(address="10.0.0.12"),
     ]
-    assert len({store_container().digest, *(o.digest for o in others)}) == 7
-    assert store_container().digest == store_container(replace(STORE, options=dict(STORE.options))).digest
+    assert len({digest(store_container()), *(digest(o) for o in others)}) == 7
+    assert digest(store_container()) == digest(store_container(replace(STORE, options=dict(STORE.options))))
 
 
 def test_another_list_of_servers_makes_no_other_container():
     three = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
     assert text(servers=three) != text(servers=(*three, "10.0.0.14"))
-    assert store_container(servers=three).digest == store_container(servers=(*three, "10.0.0.14")).digest
-    assert store_container(servers=three).digest != store_container(servers=three, server=False).digest
+    assert digest(store_container(servers=three)) == digest(store_container(servers=(*three, "10.0.0.14")))
+    assert digest(store_container(servers=three)) != digest(store_container(servers=three, server=False))
 
 
 def test_the_address_for_engines():

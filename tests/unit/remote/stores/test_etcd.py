@@ -40,8 +40,7 @@ def test_another_list_of_servers_makes_no_other_container():
     one = etcd.container(STORE, etcd.config(STORE, name="host1", servers={"host1": "10.0.0.1"}))
     other = etcd.container(STORE, etcd.config(STORE, name="host1", servers={"host1": "10.0.0.9"}))
     assert three == one
-    assert three.digest != other.digest
-    assert three.spec["Labels"] == {SPEC_LABEL: three.digest}
+    assert three["Labels"][SPEC_LABEL] != other["Labels"][SPEC_LABEL]
 
 
 def test_its_file_is_told_from_that_of_consul():

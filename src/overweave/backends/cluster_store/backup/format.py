@@ -11,7 +11,8 @@ import hashlib
 import io
 import json
 import tarfile
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from ipaddress import IPv4Network
@@ -102,16 +103,14 @@ class Backup:
 
 def networks_of(records: Records) -> tuple[Network, ...]:
     """The networks in the store's records, sorted by name."""
-    counts: dict[str, int] = {}
-    for endpoint in records.endpoints:
-        counts[endpoint.network] = counts.get(endpoint.network, 0) + 1
+    counts = Counter(endpoint.network for endpoint in records.endpoints)
     return tuple(
         Network(
             network.id,
             network.name,
             tuple(str(s.subnet) for s in network.subnets),
             tuple(s.vni for s in network.subnets),
-            counts.get(network.id, 0),
+            counts[network.id],
         )
         for network in sorted(records.networks.values(), key=lambda n: (n.name, n.id))
     )
@@ -197,18 +196,17 @@ def unpack(data: bytes) -> Backup:
         if fields["kind"] != KIND:
             raise ValueError("it is of another kind")
         if fields["version"] != VERSION:
-            raise _LaterVersion(whole(fields["version"]))
+            raise UsageError(
+                f"a later version of Overweave made it: the file has format {whole(fields['version'])}",
+                hint="use that version of Overweave, or a newer one",
+            )
         description, digest = _parse_about(fields), text(fields["sha256"])
-        if (KEYS if description.etcd else SNAPSHOT) not in parts:
-            raise ValueError(f"there is no {KEYS if description.etcd else SNAPSHOT}")
-    except _LaterVersion as e:
-        raise UsageError(
-            f"a later version of Overweave made it: the file has format {e}",
-            hint="use that version of Overweave, or a newer one",
-        ) from e
+        name = KEYS if description.etcd else SNAPSHOT
+        if name not in parts:
+            raise ValueError(f"there is no {name}")
     except UNREADABLE as e:
         raise UsageError(f"it is not a backup from Overweave: {type(e).__name__}: {one_line(e, 200)}") from e
-    saved = parts[KEYS if description.etcd else SNAPSHOT]
+    saved = parts[name]
     if hashlib.sha256(saved).hexdigest() != digest:
         what = "keys" if description.etcd else "snapshot"
         raise UsageError(f"the backup is damaged: the checksum of its {what} is wrong")
@@ -216,17 +214,9 @@ def unpack(data: bytes) -> Backup:
     return Backup(replace(description, index=index), saved)
 
 
-class _LaterVersion(Exception):
-    pass
-
-
 def _parts(data: bytes) -> dict[str, bytes]:
     parts: dict[str, bytes] = {}
-    limits: Mapping[str, int] = {
-        ABOUT: LONGEST_ABOUT,
-        SNAPSHOT: snapshot.LONGEST,
-        KEYS: etcd_keys.LONGEST,
-    }
+    limits = {ABOUT: LONGEST_ABOUT, SNAPSHOT: snapshot.LONGEST, KEYS: etcd_keys.LONGEST}
     with tarfile.open(fileobj=io.BytesIO(data), mode="r:") as tar:
         for member in tar:
             if member.name not in limits or member.name in parts:

@@ -14,6 +14,7 @@ from overweave.remote.facts.store.backups import NAME, Kept, parse_name
 from .format import Backup, of_snapshot
 
 NEWEST = "newest"
+HINT = "`fab store-backups` lists all backups"
 PLACE = re.compile(rf"(?P<host>[^/]+):(?P<name>{NEWEST}|{NAME})")
 
 
@@ -37,16 +38,11 @@ def get(session: Session, host: str, name: str) -> Backup:
     """Fetch a backup from a host. Raises `UsageError` if there is none of that name, or if it is damaged."""
     folder = session.fleet.store.backup.folder
     if host not in session.hosts:
-        raise UsageError(
-            f"{host}:{name}: {host} is not one of the hosts given",
-            hint="`fab store-backups` lists all backups",
-        )
+        raise UsageError(f"{host}:{name}: {host} is not one of the hosts given", hint=HINT)
     if name == NEWEST:
         on_host = backups.list_backups(session.hosts[host], folder)
         if not on_host:
-            raise UsageError(
-                f"there is no backup in {folder} on {host}", hint="`fab store-backups` lists all backups"
-            )
+            raise UsageError(f"there is no backup in {folder} on {host}", hint=HINT)
         name = on_host[0].name
     session.progress(host, f"reading {folder}/{name}")
     saved = backups.fetch(session.hosts[host], folder, name)
@@ -54,6 +50,4 @@ def get(session: Session, host: str, name: str) -> Backup:
     try:
         return of_snapshot(saved, backup.consul if backup else "")
     except UsageError as e:
-        raise UsageError(
-            f"{host}:{name}: {e.message}", hint=e.hint or "`fab store-backups` lists all backups"
-        ) from e
+        raise UsageError(f"{host}:{name}: {e.message}", hint=e.hint or HINT) from e

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from overweave.backends.cluster_store.connection import consul_client, store_client
 from overweave.backends.cluster_store.rebuild import run as rebuild_run
-from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError, refuse
+from overweave.core.errors import FleetError, Refused, UsageError, refuse
 from overweave.core.findings import Finding, refusals
 from overweave.overlay import changes
 from overweave.overlay.doctor import examine
@@ -18,14 +18,13 @@ from overweave.overlay.doctor.repair import Repair
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
-from overweave.remote.apply.run import apply
-from overweave.remote.apply.world import Done, World
+from overweave.remote.apply.world import Done
 from overweave.remote.facts.store import consul as store_facts
 from overweave.remote.steps import Plan
 
 from . import restore_plan
 from .format import Backup
-from .save import save
+from .save import apply_after_backup
 
 
 @dataclass(frozen=True)
@@ -57,8 +56,7 @@ def make_restore(session: Session, backup: Backup, *, force: bool = False) -> tu
         )
     live = examine.gather_all(session)
     running = ""
-    runs = live.facts.store is not None and live.facts.store.leader
-    if runs and not session.fleet.store.in_etcd:
+    if live.facts.led_store and not session.fleet.store.in_etcd:
         running = store_facts.agent(consul_client(session)).version
     findings = restore_plan.findings(live, backup.about, running)
     refuse(refusals(f for f in findings if not (force and f.check in restore_plan.FORCIBLE)))
@@ -66,44 +64,25 @@ def make_restore(session: Session, backup: Backup, *, force: bool = False) -> tu
 
 
 def put_back(
-    session: Session,
-    plan: Plan,
-    keep: Callable[[Backup], Path],
-    show: Callable[[Checkup, Plan], None],
+    session: Session, plan: Plan, keep: Callable[[Backup], Path], show: Callable[[Checkup, Plan], None]
 ) -> Restored:
     """Carry out a restore, then repair what has joined or left since the backup, as far as nothing has to
     stop for it, and prove the overlay.
 
     ``keep`` saves a backup of the current store and returns its path; ``show`` is the one of `repair.repair`.
     """
-    before = None
-    if store_client(session).leader():
-        session.progress("", "backing up the store")
-        before = keep(save(session))
-        session.progress("", f"the backup is in {before}")
+    done, before = apply_after_backup(session, plan, keep if store_client(session).leader() else None)
     world = changes.world(session)
-    try:
-        done = apply(plan, world)
-    except OverweaveError as e:
-        if before is not None:
-            e.also.append(f"to get back the store as it was: `fab store-restore {before}`")
-        raise
-    _note_what_joined(session, world)
-    repair = doctor_repair.repair(session, world, show, _nothing_stops)
-    if repair.failed:
-        raise repair.failed
-    return Restored(plan, done, before, repair, changes.proven(session, gather_facts(session)))
-
-
-def _note_what_joined(session: Session, world: World) -> None:
-    """Add records for running containers that joined after the backup: the restored store doesn't have
-    them."""
     session.progress("", "adding records of containers that joined after the backup")
     try:
         rebuild_run.write_lost_records(session, world, lambda plan: False)
     except (Refused, FleetError) as e:
         # The checkup that follows names the containers without a record.
         session.progress("", f"some containers that joined after the backup get no record: {e.message}")
+    repair = doctor_repair.repair(session, world, show, _nothing_stops)
+    if repair.failed:
+        raise repair.failed
+    return Restored(plan, done, before, repair, changes.proven(session, gather_facts(session)))
 
 
 def _nothing_stops(plan: Plan) -> bool:

@@ -7,42 +7,40 @@ whatever the hosts use now. These checks find conflicts before anything changes.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Iterator
 
 from overweave.backends.cluster_store.deploy import start_store
 from overweave.backends.cluster_store.preflight import store
 from overweave.core.findings import Finding, error, note, warning
+from overweave.core.grouping import grouped
 from overweave.overlay.addresses import ENGINE_PORT
 from overweave.remote.audit import stamp
 from overweave.remote.facts.attachments import Attachment
-from overweave.remote.facts.engine import Engine
-from overweave.remote.facts.live import HostLive, Live
+from overweave.remote.facts.live import Live
 from overweave.remote.facts.namespaces import belongs
 from overweave.remote.facts.store.records import NODES
-from overweave.remote.steps import JoinGossip, Plan, RestoreKeys, RestoreStore, Stage, make_plan
+from overweave.remote.steps import JoinGossip, Plan, RestoreKeys, RestoreStore, Stage, make_plan, some
 
-from .format import About, Backup, Network
+from .format import About, Backup
 
 FORCIBLE = frozenset({"restore.forgets", "restore.strangers"})
 """Checks that ``--force`` overrides: they warn of losses, but nothing that runs would break."""
-SHOWN = 5
 
 
 def findings(live: Live, about: About, running: str = "") -> list[Finding]:
     """Errors prevent the restore; see `FORCIBLE`. ``running`` is the version of the store that runs now."""
     if about.kind != live.fleet.store.title:
-        return [
-            error(
-                "restore.kind",
-                f"the backup is from a store in {about.kind}, and these hosts have one in "
-                f"{live.fleet.store.title}",
-                matters="the data of one can't be restored into the other",
-                fix="name a backup of this store; if there is none, `fab store-rebuild` writes what the "
-                "hosts know",
-            )
-        ]
+        seen = f"the backup is from a store in {about.kind}, and these hosts have one in "
+        seen += live.fleet.store.title
+        matters = "the data of one can't be restored into the other"
+        fix = "name a backup of this store; if there is none, `fab store-rebuild` writes what the hosts know"
+        return [error("restore.kind", seen, matters=matters, fix=fix)]
+    # A server of etcd that has lost its data can't start beside others that still have theirs. While there is
+    # a leader, none has to start.
+    etcd_starts = live.fleet.store.in_etcd and not live.facts.led_store
     return [
-        *_servers_without_data(live),
+        *(store.place(live.facts) if etcd_starts else ()),
         *_engines_run(live),
         *_version(about, running),
         *_networks_in_use(live, about),
@@ -68,22 +66,10 @@ def plan(live: Live, backup: Backup) -> Plan:
         if live.fleet.store.in_etcd
         else RestoreStore(at, why, summary, backup.snapshot, engines, live.facts.credentials)
     )
-    runs = live.facts.store is not None and live.facts.store.leader
     return make_plan(
-        *(() if runs else start_store(live.facts).stages),
+        *(() if live.facts.led_store else start_store(live.facts).stages),
         Stage("restore", (restore,)),
         Stage("gossip", (JoinGossip("", "the engines use the store again", gossip),)),
-    )
-
-
-def _servers_without_data(live: Live) -> list[Finding]:
-    """A server of etcd that has lost its data can't start beside others that still have theirs. While there
-    is a leader, none has to start."""
-    store_facts = live.facts.store
-    return (
-        []
-        if not live.fleet.store.in_etcd or (store_facts and store_facts.leader)
-        else store.place(live.facts)
     )
 
 
@@ -94,7 +80,7 @@ def _lasting(backup: Backup) -> dict[str, bytes]:
 
 def _engines_run(live: Live) -> Iterator[Finding]:
     for name, host in live.facts.hosts.items():
-        if not isinstance(host.engine, Engine) or not host.engine.running:
+        if not host.running:
             yield error(
                 "restore.engine",
                 "the engine is not running",
@@ -132,30 +118,25 @@ def _minor_version(version: str) -> tuple[int, ...]:
 
 def _running(live: Live) -> Iterator[tuple[str, Attachment]]:
     """Containers that run on an overlay, even if the store no longer knows that network."""
-    known = set(live.records.networks) if live.records else set()
     for host, live_host in live.hosts.items():
         for attached in live_host.attachments or ():
-            on_overlay = attached.network in known or _has_space(live_host, attached.network)
+            id_ = attached.network
+            on_overlay = id_ in live.networks or (
+                id_ and any(belongs(name, id_) for name in live_host.docker)
+            )
             if attached.running and attached.endpoint and on_overlay:
                 yield host, attached
 
 
-def _has_space(live_host: HostLive, network: str) -> bool:
-    return bool(network) and any(belongs(name, network) for name in live_host.docker)
-
-
 def _networks_in_use(live: Live, about: About) -> Iterator[Finding]:
-    users: dict[str, list[tuple[str, Attachment]]] = {}
-    for host, attached in _running(live):
-        if about.network(attached.network) is None:
-            users.setdefault(attached.network, []).append((host, attached))
-    for id_, uses in users.items():
+    unknown = ((a.network, (host, a)) for host, a in _running(live) if about.network(a.network) is None)
+    for id_, uses in grouped(unknown).items():
         host, first = uses[0]
         name = first.network_name
         yield error(
             "restore.unknown",
             f"network {name} (id {id_[:12]}) is in use by "
-            f"{_some(f'{a.container} on {h}' for h, a in uses)}, and is not in the backup",
+            f"{some(f'{a.container} on {h}' for h, a in uses)}, and is not in the backup",
             matters="no container could join or leave it any more, and another network could get its VNI",
             fix=f"use a newer backup, or disconnect these containers: `docker network disconnect -f {name} "
             f"{first.container}` on {host}",
@@ -166,7 +147,7 @@ def _vni_conflicts(live: Live, about: About) -> Iterator[Finding]:
     owners = {vni: network for network in about.networks for vni in network.vnis}
     for host, live_host in live.hosts.items():
         for name, space in live_host.docker.items():
-            network = _network_of(name, about.networks)
+            network = next((network for network in about.networks if belongs(name, network.id)), None)
             for vni in sorted({link.vni for link in space.vxlans()}):
                 owner = owners.get(vni)
                 if network is not None and vni not in network.vnis:
@@ -190,13 +171,9 @@ def _vni_conflicts(live: Live, about: About) -> Iterator[Finding]:
                     )
 
 
-def _network_of(namespace: str, networks: Iterable[Network]) -> Network | None:
-    return next((network for network in networks if belongs(namespace, network.id)), None)
-
-
 def _forgotten(live: Live, about: About) -> Iterator[Finding]:
     used = {attached.network for _, attached in _running(live)}
-    for id_, network in (live.records.networks if live.records else {}).items():
+    for id_, network in live.networks.items():
         if about.network(id_) is None and id_ not in used:
             subnets = ", ".join(str(s.subnet) for s in network.subnets) or "no subnet"
             yield error(
@@ -214,15 +191,15 @@ def _unknown_engines(live: Live, about: About) -> Iterator[Finding]:
     if about.engines and len(others) == len(about.engines):
         yield error(
             "restore.strangers",
-            f"none of the engines in the backup is on these hosts: {_some(others)}",
-            matters=f"the backup is from other hosts ({_some(about.hosts)})",
+            f"none of the engines in the backup is on these hosts: {some(others)}",
+            matters=f"the backup is from other hosts ({some(about.hosts)})",
             fix="name the right file, or add --force if these hosts have replaced the others",
         )
     elif others:
         gone = ",".join(engine.rpartition(":")[0] for engine in others)
         yield note(
             "restore.gone",
-            f"some engines in the backup are not on these hosts: {_some(others)}",
+            f"some engines in the backup are not on these hosts: {some(others)}",
             matters="their endpoints come back with the backup",
             fix=f"run `fab repair --gone {gone}` afterwards to remove them",
         )
@@ -232,11 +209,9 @@ def _changed_since(live: Live, about: About) -> Iterator[Finding]:
     """Compares only the number of endpoints: the endpoints themselves are inside the snapshot."""
     if live.records is None:
         return
-    counts: dict[str, int] = {}
-    for endpoint in live.records.endpoints:
-        counts[endpoint.network] = counts.get(endpoint.network, 0) + 1
+    counts = Counter(endpoint.network for endpoint in live.endpoints)
     for network in about.networks:
-        now = counts.get(network.id, 0)
+        now = counts[network.id]
         if now != network.endpoints:
             yield warning(
                 "restore.later",
@@ -245,9 +220,3 @@ def _changed_since(live: Live, about: About) -> Iterator[Finding]:
                 "stopped ones get other addresses",
                 fix="use a newer backup if there is one",
             )
-
-
-def _some(names: Iterable[str]) -> str:
-    all_ = list(names)
-    more = f" and {len(all_) - SHOWN} more" if len(all_) > SHOWN else ""
-    return ", ".join(all_[:SHOWN]) + more

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from datetime import UTC, datetime
+from pathlib import Path
 
 from overweave import __version__
 from overweave.backends.cluster_store.connection import consul_client, etcd_client, serving, store_client
-from overweave.core.errors import Refused
+from overweave.core.errors import OverweaveError, Refused
 from overweave.core.waiting import wait_until
+from overweave.overlay import changes
 from overweave.overlay.session import Session
+from overweave.remote.apply.run import apply
+from overweave.remote.apply.world import Done
 from overweave.remote.facts.store import consul as store_facts
 from overweave.remote.facts.store import etcd as etcd_facts
 from overweave.remote.facts.store import records as store_records
+from overweave.remote.steps import Plan
 
 from .format import Backup, about, of_keys
 
@@ -40,15 +46,14 @@ def save(session: Session) -> Backup:
             hosts=session.fleet.names,
         )
     store = consul_client(session)
-    backups: list[Backup] = []
 
-    def saved() -> bool:
+    def saved() -> Backup | None:
         # The description must list exactly the networks that are in the snapshot.
         before = store_records.parse_records(store.tree(store_records.ROOT))
         snapshot = store.save()
         after = store_records.parse_records(store.tree(store_records.ROOT))
         if before.networks != after.networks:
-            return False
+            return None
         description = about(
             after,
             snapshot,
@@ -57,10 +62,9 @@ def save(session: Session) -> Backup:
             consul=store_facts.agent(store).version,
             hosts=session.fleet.names,
         )
-        backups.append(Backup(description, snapshot))
-        return True
+        return Backup(description, snapshot)
 
-    wait_until(
+    return wait_until(
         saved,
         what="a backup without a change of the networks meanwhile",
         seconds=SAVE_SECONDS,
@@ -68,4 +72,20 @@ def save(session: Session) -> Backup:
         host=at,
         hint="try again when nobody creates or removes networks",
     )
-    return backups[0]
+
+
+def apply_after_backup(
+    session: Session, plan: Plan, keep: Callable[[Backup], Path] | None
+) -> tuple[Done, Path | None]:
+    """``keep`` saves a backup of the store before anything changes, and returns its path."""
+    kept = None
+    if keep is not None:
+        session.progress("", "backing up the store")
+        kept = keep(save(session))
+        session.progress("", f"the backup is in {kept}")
+    try:
+        return apply(plan, changes.world(session)), kept
+    except OverweaveError as e:
+        if kept is not None:
+            e.also.append(f"to get back the store as it was: `fab store-restore {kept}`")
+        raise

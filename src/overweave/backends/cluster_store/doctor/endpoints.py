@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from overweave.core.findings import error, note
 from overweave.overlay.doctor.endpoints import GONE, rejoin
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.store.records import Endpoint
-from overweave.remote.steps import DisconnectEndpoint, HoldAddresses, Step
+from overweave.remote.steps import DisconnectEndpoint, HoldAddresses
 
 LASTING = 10.0
 """For how many seconds an endpoint may look stale: it is in the store before its container's first process
@@ -20,10 +19,9 @@ runs."""
 STALE = "nobody can have its name and address again: endpoint with name … already exists (moby#20398)"
 
 
-def stale(live: Live, places: Places) -> list[Fault]:
+def stale(live: Live, places: Places) -> Iterator[Fault]:
     """Endpoints that their engine does not have, or whose engine is gone for good."""
-    faults = []
-    names = Counter((e.network, e.name) for e in live.records.endpoints) if live.records else Counter()
+    names = Counter((e.network, e.name) for e in live.endpoints)
     for endpoint in places.stale:
         network = _network_name(live, endpoint)
         seen = f"endpoint {endpoint.name} ({endpoint.address} on {network}) has no container"
@@ -41,7 +39,7 @@ def stale(live: Live, places: Places) -> list[Fault]:
                 "remove that"
             )
         if fix:
-            faults.append(Fault(error("endpoints.stale", seen, matters=STALE, fix=fix), moment=LASTING))
+            yield Fault(error("endpoints.stale", seen, matters=STALE, fix=fix), moment=LASTING)
             continue
         gone = endpoint.locator if endpoint.locator not in places.asked else ""
         step = DisconnectEndpoint(via, seen, endpoint.id, endpoint.name, endpoint.network, network, gone)
@@ -49,26 +47,22 @@ def stale(live: Live, places: Places) -> list[Fault]:
         if gone:
             fix = f"`fab repair --gone {gone}` disconnects it, if its host does not come back{GONE}"
         fault = error("endpoints.stale", seen, matters=STALE, fix=fix)
-        faults.append(Fault(fault, (step,), moment=LASTING))
-    return faults
+        yield Fault(fault, (step,), moment=LASTING)
 
 
-def unseen(live: Live, places: Places) -> list[Fault]:
+def unseen(live: Live, places: Places) -> Iterator[Fault]:
     """Endpoints whose engine was not asked, so nothing is known about them."""
-    faults = []
     for locator, endpoints in places.unseen.items():
         where = _host_of(locator, live) if locator else "hosts that are not in the inventory"
         count = f"{len(endpoints)} endpoint{'s' * (len(endpoints) > 1)}"
         seen = f"{count} of {where} not checked: its engine was not asked"
         fix = "name the host in the inventory, or start its engine"
-        faults.append(Fault(note("endpoints.unseen", seen, fix=fix)))
-    return faults
+        yield Fault(note("endpoints.unseen", seen, fix=fix))
 
 
-def unrecorded(live: Live, places: Places) -> list[Fault]:
+def unrecorded(live: Live, places: Places) -> Iterator[Fault]:
     """Containers that are on a network for their engine, but not for the store."""
     recorded = live.records.recorded if live.records else frozenset()
-    faults = []
     for id_, place in places.live.items():
         if id_ in recorded:
             continue
@@ -78,43 +72,32 @@ def unrecorded(live: Live, places: Places) -> list[Fault]:
             f"({attachment.address} on {attachment.network_name})"
         )
         matters = "other hosts don't know its name, and its address may be given away (moby#18841)"
-        step = rejoin(place, seen)
-        fix = "`fab repair` joins it to the network again, if you let it"
-        remedies: tuple[Step, ...] = () if attachment.fixed else (step,)
+        fix = "`fab repair` joins it to the network again, after asking"
+        remedies = () if attachment.fixed else (rejoin(place, seen),)
         if attachment.fixed:
             fix = "it has a fixed address: disconnect it by hand, and connect it again"
-        faults.append(
-            Fault(error("endpoints.unrecorded", seen, matters=matters, fix=fix, host=place.host), remedies)
-        )
-    return faults
+        yield Fault(error("endpoints.unrecorded", seen, matters=matters, fix=fix, host=place.host), remedies)
 
 
-def unheld(live: Live, places: Places) -> list[Fault]:
+def unheld(live: Live, places: Places) -> Iterator[Fault]:
     """Addresses in use that the store thinks are free: the next container gets one of them. This happens when
     the store's data were lost, or restored from an older copy."""
     records = live.records
     if records is None:
-        return []
+        return
     gone = {endpoint.id for endpoint in places.stale}
-    used = {(e.network, e.address) for e in records.endpoints if e.address and e.id not in gone} | {
-        place.key for place in places.live.values()
-    }
-    faults = []
+    used = {(e.network, e.address) for e in records.endpoints if e.address and e.id not in gone}
+    used |= {place.key for place in places.live.values()}
     for pool in records.pools:
-        of_pool = {
-            network.id
-            for network in records.networks.values()
-            if pool.subnet in {s.subnet for s in network.subnets}
-        }
+        of_pool = {n.id for n in records.networks.values() if pool.subnet in {s.subnet for s in n.subnets}}
         free = tuple(sorted(a for n, a in used if n in of_pool and not _held(pool.holds, a)))
         if not free:
             continue
-        seen = f"the store holds {', '.join(free[:5])} of {pool.subnet} to be free, but containers use them"
+        seen = f"the store marks {', '.join(free[:5])} of {pool.subnet} as free, but containers use them"
         step = HoldAddresses(live.fleet.store_host.name, seen, pool.key, str(pool.subnet), free)
         matters = "the next container gets an address that is in use (moby#33402)"
         fault = error("addresses.free", seen, matters=matters, fix="`fab repair` corrects the store")
-        faults.append(Fault(fault, (step,)))
-    return faults
+        yield Fault(fault, (step,))
 
 
 def _held(holds: Callable[[str], bool], address: str) -> bool:
@@ -125,7 +108,7 @@ def _held(holds: Callable[[str], bool], address: str) -> bool:
 
 
 def _network_name(live: Live, endpoint: Endpoint) -> str:
-    network = live.records.networks.get(endpoint.network) if live.records else None
+    network = live.networks.get(endpoint.network)
     return network.name if network else endpoint.network[:12]
 
 
@@ -137,8 +120,5 @@ def _host_of(locator: str, live: Live) -> str:
 def _engine_without(name: str, live: Live) -> str:
     """A host whose engine runs and has no container of that name. An engine that has one would disconnect
     that container instead of the endpoint."""
-    for host in live.carrying:
-        engine = live.facts.hosts[host].engine
-        if isinstance(engine, Engine) and engine.running and engine.container(name) is None:
-            return host
-    return ""
+    engines = ((host, live.facts.engines.get(host)) for host in live.carrying)
+    return next((host for host, e in engines if e and e.running and e.container(name) is None), "")

@@ -10,7 +10,6 @@ from overweave.overlay.doctor import forwarding
 from overweave.overlay.doctor.engines import restart_step
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.namespaces import newest
 from overweave.remote.facts.peer_table import parse_peer_table
@@ -18,20 +17,20 @@ from overweave.remote.facts.store.records import Network
 from overweave.remote.gossip.events import Left
 from overweave.remote.gossip.exchange import PORT
 from overweave.remote.gossip.islands import islands, unseen
-from overweave.remote.steps import JoinGossip, TellLeft
+from overweave.remote.steps import JoinGossip, Step, TellLeft
 
-MATTERS = "containers that start while it is split are dead to each other (moby#35807)"
+MATTERS = "containers that start while it is split can't reach each other (moby#35807)"
 
 
-def whole(live: Live, places: Places) -> list[Fault]:
+def whole(live: Live, places: Places) -> Iterator[Fault]:
     """One fault for all islands, or one for engines of the same island that don't see each other."""
     views = live.facts.views
     missing = unseen(views)
     if not missing:
-        return []
+        return
     parts = islands(views)
     joins = JoinGossip(
-        "", "the gossip is not whole", {name: str(view.address) for name, view in views.items()}
+        "", "the gossip is incomplete", {name: str(view.address) for name, view in views.items()}
     )
     if len(parts) > 1:
         seen = "the gossip is split: " + " | ".join(", ".join(part) for part in parts)
@@ -47,16 +46,14 @@ def whole(live: Live, places: Places) -> list[Fault]:
             parted.setdefault(other, set()).add(name)
     lacking = forwarding.lacking(live, places, parted)
     finding = error("gossip.islands", seen, matters=MATTERS, fix=fix).about(parted)
-    return [Fault(finding, (joins, *lacking))]
+    yield Fault(finding, (joins, *lacking))
 
 
-def silent(live: Live, places: Places) -> list[Fault]:
+def silent(live: Live, places: Places) -> Iterator[Fault]:
     """Engines that run with a cluster store's flags and don't answer on the gossip's port."""
-    faults = []
-    for host, host_facts in live.facts.hosts.items():
-        engine = host_facts.engine
+    for host, engine in live.facts.engines.items():
         at = live.vteps.get(host)
-        if host in live.facts.views or host not in live.carrying or not isinstance(engine, Engine):
+        if host in live.facts.views or host not in live.carrying:
             continue
         if not at:
             seen = "its engine takes no part in the gossip, and announces no address that this host has"
@@ -64,17 +61,18 @@ def silent(live: Live, places: Places) -> list[Fault]:
                 "compare `--cluster-advertise` in `systemctl cat docker` with `ip address` there, then run "
                 "`fab deploy-overlay`"
             )
-            faults.append(Fault(error("gossip.silent", seen, matters=MATTERS, fix=fix, host=host)))
-            continue
-        seen = f"its engine takes no part in the gossip: nothing answers at {at}:{PORT}, seen from the host"
-        fix, steps = restart_step(live, host, seen, engine)
-        faults.append(Fault(error("gossip.silent", seen, matters=MATTERS, fix=fix, host=host), steps))
-    return faults
+            steps: tuple[Step, ...] = ()
+        else:
+            seen = (
+                f"its engine takes no part in the gossip: nothing answers at {at}:{PORT}, seen from the host"
+            )
+            fix, steps = restart_step(live, host, seen, engine)
+        yield Fault(error("gossip.silent", seen, matters=MATTERS, fix=fix, host=host), steps)
 
 
 def remembered(live: Live, places: Places) -> list[Fault]:
     """Engines that still expect an address on the host where it was before. These are notes:
-    `forwarding.rows` reports the error if traffic is broken.
+    `forwarding.entries` reports the error if traffic is broken.
 
     An engine that gets an ARP request for an address without a neighbour entry asks the gossip, and files the
     answer under the endpoint id "dummy". Two containers on one host are enough: it has no entries for its

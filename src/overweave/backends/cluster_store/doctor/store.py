@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from urllib.parse import urlsplit
 
 from overweave.backends.cluster_store import agent as store_agent
@@ -10,15 +11,15 @@ from overweave.overlay.doctor.engines import DEPLOY, restart_step
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
 from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.namespaces import belongs
+from overweave.remote.steps import some
 
 
-def store(live: Live, places: Places) -> list[Fault]:
+def store(live: Live, places: Places) -> Iterator[Fault]:
     store_facts = live.facts.store
-    if store_facts is not None and store_facts.leader:
-        return []
+    if live.facts.led_store:
+        return
     seen, fix = "the store has no leader" if store_facts else "no store runs on any of these hosts", DEPLOY
     if live.fleet.store.external:
         seen = f"the Consul at {live.fleet.store.place} does not answer, or has no leader"
@@ -27,12 +28,12 @@ def store(live: Live, places: Places) -> list[Fault]:
     if store_facts is None and away:
         fix = f"their engines use {away}: name its host, too. If that host is gone, run `fab deploy-overlay`"
     matters = "no container can join the overlay or leave it, and endpoints were not checked"
-    return [Fault(error("store.leader", seen, matters=matters, fix=fix).about(live.fleet.servers))]
+    yield Fault(error("store.leader", seen, matters=matters, fix=fix).about(live.fleet.servers))
 
 
 def _other_store(live: Live) -> str:
     """The store that the running engines use, if its address belongs to none of these hosts."""
-    own = {str(a.ip) for host in live.facts.hosts.values() for i in host.interfaces.all for a in i.addresses}
+    own = live.facts.ipv4_addresses
     for host in live.facts.hosts.values():
         for argument in host.unit.arguments if isinstance(host.unit, Unit) else ():
             if argument.startswith(STORE_FLAG):
@@ -45,7 +46,7 @@ def parts(live: Live, places: Places) -> list[Fault]:
     """Servers and agents of the store that don't run. If no part of a store is seen at all, `store` reports
     it."""
     if live.fleet.store.in_etcd:
-        what, matters = "server of etcd", "the store survives one failure less"
+        what, matters = "server of etcd", "the store tolerates one failure fewer"
     else:
         what, matters = "part of Consul", "the store soon forgets its engine, and no container there can join"
     return [
@@ -67,52 +68,45 @@ def _lacking_store_part(live: Live) -> list[str]:
     ]
 
 
-def registered(live: Live, places: Places) -> list[Fault]:
+def registered(live: Live, places: Places) -> Iterator[Fault]:
     """Engines of the fleet that the store does not know, and strangers that it knows. An engine whose host
     lacks the store's agent can't be known: `parts` reports that."""
     if live.records is None:
-        return []
-    faults = []
+        return
     alone = () if live.fleet.store.in_etcd else _lacking_store_part(live)
     known = {node.rpartition(":")[0] for node in live.records.nodes}
-    for host, host_facts in live.facts.hosts.items():
+    for host, engine in live.facts.engines.items():
         vtep = live.vteps.get(host, "")
-        if host in alone:
-            continue
-        if host in live.carrying and isinstance(host_facts.engine, Engine) and vtep and vtep not in known:
+        if host in live.carrying and host not in alone and vtep and vtep not in known:
             seen = f"{vtep} is not registered in the store"
             matters = "engines that start don't find it; a reload of the engine stops its registration"
-            fix, steps = restart_step(live, host, seen, host_facts.engine)
-            faults.append(Fault(error("nodes.missing", seen, matters=matters, fix=fix, host=host), steps))
+            fix, steps = restart_step(live, host, seen, engine)
+            yield Fault(error("nodes.missing", seen, matters=matters, fix=fix, host=host), steps)
     for stranger in sorted(known - {*live.vteps.values(), *live.chosen.values()}):
         seen = f"an engine at {stranger} is registered in the store and not in the inventory"
         fix = "add it to the inventory. If it was removed while it was off, and is back, run "
         fix += f"`fab remove-host {stranger}`"
-        faults.append(Fault(warning("nodes.strangers", seen, fix=fix)))
-    return faults
+        yield Fault(warning("nodes.strangers", seen, fix=fix))
 
 
-def advertised(live: Live, places: Places) -> list[Fault]:
+def advertised(live: Live, places: Places) -> Iterator[Fault]:
     """Containers are reached at the address that their engine advertises now, not at the one that a
     deployment would choose."""
-    faults = []
     for host, vtep in live.vteps.items():
         wanted = live.chosen.get(host, "")
         if wanted and wanted != vtep:
             seen = f"the engine advertises {vtep}, and a deployment would choose {wanted} now"
             fix = "is this the right inventory? Its `advertise:` decides. If it is, run `fab deploy-overlay`"
-            faults.append(Fault(warning("engines.advertise", seen, fix=fix, host=host)))
-    return faults
+            yield Fault(warning("engines.advertise", seen, fix=fix, host=host))
 
 
-def forgotten(live: Live, places: Places) -> list[Fault]:
+def forgotten(live: Live, places: Places) -> Iterator[Fault]:
     """Overlays that containers use and the store has no record of: its data were lost."""
     if live.records is None:
-        return []
+        return
     users: dict[tuple[str, str], list[str]] = {}
     for host, live_host in live.hosts.items():
-        engine = live.facts.hosts[host].engine
-        if isinstance(engine, Engine) and engine.swarm:
+        if live.facts.hosts[host].member.there:
             continue
         overlays = {name for name, space in live_host.docker.items() if space.vxlans()}
         for attached in live_host.attachments or ():
@@ -121,17 +115,11 @@ def forgotten(live: Live, places: Places) -> list[Fault]:
                 continue
             if any(belongs(name, id_) for name in overlays):
                 users.setdefault((attached.network_name, id_), []).append(f"{attached.container} on {host}")
-    faults = []
     for (name, id_), containers in users.items():
-        who = ", ".join(containers[:3]) + (f" and {len(containers) - 3} more" if len(containers) > 3 else "")
-        seen = f"the store has no record of network {name} (id {id_[:12]}), which {who} {_uses(containers)}"
+        seen = f"the store has no record of network {name} (id {id_[:12]}), which {some(containers)} "
+        seen += "uses" if len(containers) == 1 else "use"
         matters = (
             "nobody else can join it, and its VNI is given to the next network: the store's data were lost"
         )
         fix = "`fab store-rebuild` writes what the hosts know, or `fab store-restore FILE` puts a backup back"
-        faults.append(Fault(error("store.forgotten", seen, matters=matters, fix=fix)))
-    return faults
-
-
-def _uses(containers: list[str]) -> str:
-    return "uses" if len(containers) == 1 else "use"
+        yield Fault(error("store.forgotten", seen, matters=matters, fix=fix))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Iterator
+from dataclasses import replace
 from posixpath import basename
 
 from overweave.core.findings import Finding, error
@@ -22,42 +24,24 @@ def store_support(facts: FleetFacts) -> list[Finding]:
     return [finding for name in facts.fleet.names for finding in _store_support(facts, facts.hosts[name])]
 
 
-def _store_support(facts: FleetFacts, host: HostFacts) -> list[Finding]:
-    fleet, engine = facts.fleet, host.engine
+def _store_support(facts: FleetFacts, host: HostFacts) -> Iterator[Finding]:
+    store, engine = facts.fleet.store, host.engine
     if isinstance(engine, Absent) or isinstance(host.unit, Absent):
-        return missing(host)
-    if lacks_a_store(engine):
-        return [
-            error(
-                "engine.version",
-                f"Docker {engine.version} has no cluster store",
-                matters="it was removed after 20.10",
-                host=host.name,
-                fix=after_an_upgrade(facts, host) or SWARM_INSTEAD,
-            )
-        ]
-    if not engine.speaks(fleet.store.kind):
-        example = "" if fleet.store.in_etcd else ", as Debian 12's is"
-        return [
-            error(
-                f"engine.{fleet.store.kind}",
-                f"this Docker {engine.version} was built without {fleet.store.title}{example}",
-                host=host.name,
-                fix="use etcd or the engines' own swarm instead: `--backend etcd` or `--backend swarm`"
-                if engine.speaks_etcd
-                else SWARM_INSTEAD,
-            )
-        ]
-    if engine.swarm:
-        return [
-            error(
-                "engine.swarm",
-                "the engine is in swarm mode, which forbids a cluster store",
-                host=host.name,
-                fix=f"use it: `--backend swarm`; or, {how_to_leave(host)}",
-            )
-        ]
-    return []
+        yield from missing(host)
+    elif lacks_a_store(engine):
+        seen = f"Docker {engine.version} has no cluster store"
+        fix = after_an_upgrade(facts, host) or SWARM_INSTEAD
+        yield error("engine.version", seen, matters="it was removed after 20.10", fix=fix, host=host.name)
+    elif not engine.speaks(store.kind):
+        example = "" if store.in_etcd else ", as Debian 12's is"
+        seen = f"this Docker {engine.version} was built without {store.title}{example}"
+        either = "use etcd or the engines' own swarm instead: `--backend etcd` or `--backend swarm`"
+        fix = either if engine.speaks_etcd else SWARM_INSTEAD
+        yield error(f"engine.{store.kind}", seen, fix=fix, host=host.name)
+    elif engine.swarm:
+        seen = "the engine is in swarm mode, which forbids a cluster store"
+        fix = f"use it: `--backend swarm`; or, {how_to_leave(host)}"
+        yield error("engine.swarm", seen, fix=fix, host=host.name)
 
 
 KEYS = ("cluster-store", "cluster-advertise", "cluster-store-opts")
@@ -95,72 +79,43 @@ LISTED = {
 
 
 def configurations(facts: FleetFacts) -> list[Finding]:
-    return [finding for name in facts.fleet.names for finding in _conflicting_settings(facts.hosts[name])]
+    return [
+        replace(found, host=name) for name in facts.fleet.names for found in _conflicts(facts.hosts[name])
+    ]
 
 
-def _conflicting_settings(host: HostFacts) -> list[Finding]:
-    if isinstance(host.unit, Absent):
-        return []
+def _conflicts(host: HostFacts) -> Iterator[Finding]:
+    unit, settings = host.unit, host.daemon_json.settings
+    if isinstance(unit, Absent):
+        return
     if host.daemon_json.error:
-        return [
-            error(
-                "configuration.daemon-json",
-                host.daemon_json.error,
-                host=host.name,
-                fix="correct the file before the engine restarts: it would not start",
-            )
-        ]
-    findings = [
-        error(
+        fix = "correct the file before the engine restarts: it would not start"
+        yield error("configuration.daemon-json", host.daemon_json.error, fix=fix)
+        return
+    for key in (key for key in KEYS if key in settings):
+        yield error(
             "configuration.daemon-json",
             f"{key} is set in /etc/docker/daemon.json",
             matters="Overweave gives it as a flag, and with both the engine does not start",
-            host=host.name,
             fix=f"remove {key} from /etc/docker/daemon.json",
         )
-        for key in KEYS
-        if key in host.daemon_json.settings
-    ]
-    findings += [
-        error(
+    for key in sorted((settings.keys() & flags(unit)) - {*KEYS, MERGED}):
+        yield error(
             "configuration.conflict",
             f"{one_line(key, 60)} is given both as a flag and in /etc/docker/daemon.json",
             matters="the engine would not start again (moby/moby#25471)",
             fix=f"remove it from one of them: see `systemctl cat docker` and {one_line(key, 60)} in "
             "/etc/docker/daemon.json",
-            host=host.name,
         )
-        for key in sorted(host.daemon_json.settings.keys() & flags(host.unit))
-        if key not in KEYS and key != MERGED
-    ]
-    if "--cluster-" in host.unit.exec_start or any(key.startswith("cluster-") for key in flags(host.unit)):
-        findings.append(
-            error(
-                "configuration.flags",
-                "docker.service or its environment file sets --cluster- flags that Overweave did not write",
-                host=host.name,
-                fix="remove them: see `systemctl cat docker` and /etc/default/docker",
-            )
-        )
-    if not host.unit.exec_start:
-        findings.append(
-            error(
-                "configuration.unit",
-                "docker.service has no ExecStart",
-                host=host.name,
-                fix="see `systemctl cat docker`",
-            )
-        )
-    if host.unit.always_overridden:
-        findings.append(
-            error(
-                "configuration.unit",
-                f"{host.unit.overridden_by} sets ExecStart, and overrides Overweave's drop-in",
-                host=host.name,
-                fix=f"give it a name that sorts before {basename(DROP_IN)}",
-            )
-        )
-    return findings
+    if "--cluster-" in unit.exec_start or any(key.startswith("cluster-") for key in flags(unit)):
+        seen = "docker.service or its environment file sets --cluster- flags that Overweave did not write"
+        fix = "remove them: see `systemctl cat docker` and /etc/default/docker"
+        yield error("configuration.flags", seen, fix=fix)
+    if not unit.exec_start:
+        yield error("configuration.unit", "docker.service has no ExecStart", fix="see `systemctl cat docker`")
+    if unit.always_overridden:
+        seen = f"{unit.overridden_by} sets ExecStart, and overrides Overweave's drop-in"
+        yield error("configuration.unit", seen, fix=f"give it a name that sorts before {basename(DROP_IN)}")
 
 
 def flags(unit: Unit) -> set[str]:

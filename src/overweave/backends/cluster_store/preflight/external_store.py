@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from ipaddress import IPv4Address
 
 from overweave.backends.cluster_store import agent as store_agent
@@ -14,8 +15,7 @@ CHECK = "store.external"
 MATTERS = "an engine without its store has no overlay networks (moby#18841)"
 
 
-def reached(facts: FleetFacts) -> list[Finding]:
-    findings = []
+def reached(facts: FleetFacts) -> Iterator[Finding]:
     store = facts.fleet.store
     for host, external in facts.external.items():
         if external.unreached:
@@ -25,27 +25,26 @@ def reached(facts: FleetFacts) -> list[Finding]:
                 if IPv4Address(store.external).is_loopback
                 else f"open TCP {store.port} from {host} to {store.external}, or correct `store: external:`"
             )
-            findings.append(error(CHECK, seen, matters=MATTERS, fix=fix, host=host))
+            yield error(CHECK, seen, matters=MATTERS, fix=fix, host=host)
         elif not external.leader:
             seen = f"what answers at {store.place} is no Consul, or has no leader"
             fix = f"`consul operator raft list-peers -http-addr={store.place}` shows its servers"
-            findings.append(error(CHECK, seen, matters=MATTERS, fix=fix, host=host))
+            yield error(CHECK, seen, matters=MATTERS, fix=fix, host=host)
         elif external.refuses:
             seen = f"the Consul at {store.place} refuses to show its keys and sessions: {external.refuses}"
             fix = "let engines read and write keys under docker/, and sessions"
-            findings.append(error(CHECK, seen, matters=MATTERS, fix=fix, host=host))
+            yield error(CHECK, seen, matters=MATTERS, fix=fix, host=host)
         elif external.proxy.carries(store.external, store.port):
             seen = f"its engine would go to the Consul at {store.place} through a proxy, {external.proxy.url}"
             matters = "the proxy is set in docker.service, and the engine would not register (moby#23666)"
             fix = _exempting(store.external, external.proxy)
-            findings.append(error(CHECK, seen, matters=matters, fix=fix, host=host))
+            yield error(CHECK, seen, matters=matters, fix=fix, host=host)
     leaders = sorted({external.leader for external in facts.external.values() if external.leader})
     if len(leaders) > 1:
         seen = f"hosts see different leaders at {store.place}: {', '.join(leaders)}"
         matters = "these are different stores, and engines with different stores are in different overlays"
         fix = "give an address in `store: external:` that leads to the same Consul from every host"
-        findings.append(error(CHECK, seen, matters=matters, fix=fix))
-    return findings
+        yield error(CHECK, seen, matters=matters, fix=fix)
 
 
 def _exempting(address: str, proxy: EngineProxy) -> str:

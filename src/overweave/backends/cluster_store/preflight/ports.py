@@ -12,7 +12,6 @@ from overweave.overlay.preflight.directions import some_names
 from overweave.overlay.preflight.needed_ports import Need
 from overweave.overlay.preflight.taken_ports import in_use
 from overweave.remote.facts.between.report import Port
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.stores import consul, etcd
@@ -57,9 +56,9 @@ def of_another_store(facts: FleetFacts) -> list[Finding]:
 
 
 def _ours(host: HostFacts) -> bool:
-    engine, store = host.engine, store_agent.find_part(host)
+    store = store_agent.find_part(host)
     # While the engine is down, nobody can say whose store it is.
-    return (store is not None and store.running) or not isinstance(engine, Engine) or not engine.running
+    return (store is not None and store.running) or not host.running
 
 
 def _another_store(fleet: Fleet, stores: Mapping[str, Collection[Port]]) -> Finding:

@@ -9,11 +9,11 @@ from collections.abc import Iterator
 from overweave.backends.cluster_store import agent as store_agent
 from overweave.backends.cluster_store.placement import kind_known_to, servers_known_to
 from overweave.core.findings import Finding, error, warning
+from overweave.core.grouping import grouped
 from overweave.core.model import SPEC_LABEL
 from overweave.core.store_versions import unfit
 from overweave.overlay.addresses import ENGINE_PORT
 from overweave.overlay.preflight.needed_ports import needs
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import some
 from overweave.remote.stores import consul, etcd
@@ -23,7 +23,7 @@ def elsewhere(facts: FleetFacts) -> list[Finding]:
     """Hosts in an overlay whose store is on none of the hosts given: only a part of that overlay was
     named."""
     fleet = facts.fleet
-    owned = {str(a.ip) for host in facts.hosts.values() for i in host.interfaces.all for a in i.addresses}
+    owned = facts.ipv4_addresses
     findings = []
     for name in fleet.names:
         servers = servers_known_to(facts.hosts[name])
@@ -43,16 +43,11 @@ def elsewhere(facts: FleetFacts) -> list[Finding]:
     return findings
 
 
-def ways_to_ports(facts: FleetFacts) -> list[Finding]:
+def forwarding(facts: FleetFacts) -> list[Finding]:
     """Hosts whose ports can't be reached through ssh."""
+    matters = "Overweave can't ask its store and its gossip"
     return [
-        error(
-            "store.ports",
-            problem.message,
-            matters="Overweave can't ask its store and its gossip",
-            host=name,
-            fix=problem.hint,
-        )
+        error("store.ports", problem.message, matters=matters, fix=problem.hint, host=name)
         for name, problem in facts.closed.items()
     ]
 
@@ -63,120 +58,95 @@ def others(facts: FleetFacts, nodes: frozenset[str]) -> list[Finding]:
     # An engine is registered with the address that it advertised at the time.
     own = {f"{host.advertised}:{ENGINE_PORT}" for host in facts.hosts.values()}
     foreign = sorted(facts.store.nodes - nodes - own) if facts.store else []
-    if not foreign:
-        return []
-    return [
-        error(
-            "store.others",
-            f"other engines use this store: {', '.join(foreign)}",
-            fix="name all hosts of the overlay: these engines would lose their overlay with the store",
-        )
-    ]
+    fix = "name all hosts of the overlay: these engines would lose their overlay with the store"
+    seen = f"other engines use this store: {', '.join(foreign)}"
+    return [error("store.others", seen, fix=fix)] if foreign else []
 
 
-def place(facts: FleetFacts) -> list[Finding]:
+def place(facts: FleetFacts) -> Iterator[Finding]:
     fleet = facts.fleet
-    findings: list[Finding] = []
     if fleet.store.external:
-        return findings
+        return
     for name in fleet.names:
-        findings += _unknown_server(facts, name) if fleet.store.in_etcd else []
+        yield from _unknown_server(facts, name)
         part = store_agent.find_part(facts.hosts[name])
         if part is None or (fleet.store.in_etcd and not part.ours):
             continue
         if not part.ours:
             if name in fleet.agents and fleet.store.in_engine:
-                findings.append(_name_taken(name, consul.CONTAINER, several=len(fleet.agents) > 1))
-        elif name not in fleet.servers and _carries(facts, name):
-            findings.append(
-                error(
-                    "store.place",
-                    "it runs the store already, and a second store would split the fleet",
-                    matters=f"the inventory wants the store on: {', '.join(fleet.servers)}",
-                    host=name,
-                    fix=f"mark {name} with `store: true` in the inventory; to take one of several servers "
-                    f"away, run `fab store-remove-server {name}`; to take the only one away, `fab "
-                    "destroy-overlay`",
-                )
+                yield _name_taken(name, consul.CONTAINER, several=len(fleet.agents) > 1)
+        elif name not in fleet.servers and _runs_server(facts, name):
+            yield error(
+                "store.place",
+                "it runs the store already, and a second store would split the fleet",
+                matters=f"the inventory wants the store on: {', '.join(fleet.servers)}",
+                host=name,
+                fix=f"mark {name} with `store: true` in the inventory; to take one of several servers "
+                f"away, run `fab store-remove-server {name}`; to take the only one away, `fab "
+                "destroy-overlay`",
             )
-    return findings
 
 
-def _carries(facts: FleetFacts, name: str) -> bool:
+def _runs_server(facts: FleetFacts, name: str) -> bool:
     """Whether the host's store container, which is ours, runs a server. One without a configuration file
     comes from an early version, which had only servers."""
     config = facts.hosts[name].store_config
     return consul.is_server(config) or not config or (facts.fleet.store.in_etcd and etcd.is_config(config))
 
 
-def _unknown_server(facts: FleetFacts, name: str) -> list[Finding]:
+def _unknown_server(facts: FleetFacts, name: str) -> Iterator[Finding]:
     """Somebody else's container, or a server of ours that the other servers don't know: they have to be told
     about it before it starts."""
     fleet = facts.fleet
     host = facts.hosts[name]
-    if name not in fleet.servers or not isinstance(host.engine, Engine) or not host.engine.running:
-        return []
-    container = host.engine.container(etcd.CONTAINER)
+    if not fleet.store.in_etcd or name not in fleet.servers or not host.running:
+        return
+    container = facts.engines[name].container(etcd.CONTAINER)
     if container is not None and SPEC_LABEL not in container.labels:
-        return [_name_taken(name, etcd.CONTAINER, several=len(fleet.servers) > 1)]
+        yield _name_taken(name, etcd.CONTAINER, several=len(fleet.servers) > 1)
+        return
     with_data = [n for n in fleet.servers if etcd.VOLUME in store_agent.store_volumes(facts.hosts[n])]
     if not with_data or name in with_data:
-        return []
+        return
     lacking = ",".join(n for n in fleet.servers if n not in with_data)
-    return [
-        error(
-            "store.member",
-            f"it should run a server of etcd, but has no data of one, unlike {', '.join(with_data)}",
-            matters="the other servers have to know it before it starts",
-            host=name,
-            fix=f"`fab store-add-server {lacking}`, also if its data were lost",
-        )
-    ]
-
-
-def kinds(facts: FleetFacts) -> list[Finding]:
-    """Engines that use another kind of store than the one that was asked for."""
-    fleet = facts.fleet
-    known_kinds = {name: kind_known_to(facts.hosts[name]) for name in fleet.names}
-    return [
-        error(
-            "store.kind",
-            f"its engine uses a store in {kind}, but one in {fleet.store.kind} was asked for",
-            matters="networks can't move from one to the other",
-            host=name,
-            fix="run `fab destroy-overlay` first, or don't ask for a kind",
-        )
-        for name, kind in known_kinds.items()
-        if kind not in ("", fleet.store.kind)
-    ]
-
-
-def _name_taken(name: str, container: str, *, several: bool) -> Finding:
-    rename = f"rename it with `docker rename {container} other`"
-    return error(
-        "store.name",
-        f"a container named {container} exists that Overweave did not make",
+    yield error(
+        "store.member",
+        f"it should run a server of etcd, but has no data of one, unlike {', '.join(with_data)}",
+        matters="the other servers have to know it before it starts",
         host=name,
-        fix=rename if several else f"{rename}, or choose another store host",
+        fix=f"`fab store-add-server {lacking}`, also if its data were lost",
     )
 
 
-def ports(facts: FleetFacts) -> list[Finding]:
+def kinds(facts: FleetFacts) -> Iterator[Finding]:
+    """Engines that use another kind of store than the one that was asked for."""
+    fleet = facts.fleet
+    for name in fleet.names:
+        if (kind := kind_known_to(facts.hosts[name])) not in ("", fleet.store.kind):
+            seen = f"its engine uses a store in {kind}, but one in {fleet.store.kind} was asked for"
+            matters = "networks can't move from one to the other"
+            fix = "run `fab destroy-overlay` first, or don't ask for a kind"
+            yield error("store.kind", seen, matters=matters, fix=fix, host=name)
+
+
+def _name_taken(name: str, container: str, *, several: bool) -> Finding:
+    seen = f"a container named {container} exists that Overweave did not make"
+    fix = f"rename it with `docker rename {container} other`"
+    fix += "" if several else ", or choose another store host"
+    return error("store.name", seen, fix=fix, host=name)
+
+
+def ports(facts: FleetFacts) -> Iterator[Finding]:
     """The store's own port may be one that it also needs for something else."""
     if facts.fleet.store.external:
-        return []
-    counted = Counter(need.port for need in needs(facts))
-    return [
-        error(
-            "store.ports",
-            f"with `port: {facts.fleet.store.port}` the store needs {port} for two things",
-            matters="it does not start",
-            fix="give `store: port:` another number"
-            + ("" if facts.fleet.store.in_etcd else "; Consul also takes the next one, for HTTPS"),
-        )
-        for port, count in counted.items()
-        if count > 1
-    ]
+        return
+    store = facts.fleet.store
+    fix = "give `store: port:` another number"
+    fix += "" if store.in_etcd else "; Consul also takes the next one, for HTTPS"
+    for port, count in Counter(need.port for need in needs(facts)).items():
+        if count > 1:
+            seen = f"with `port: {store.port}` the store needs {port} for two things"
+            yield error("store.ports", seen, matters="it does not start", fix=fix)
 
 
 def servers(facts: FleetFacts) -> list[Finding]:
@@ -184,7 +154,7 @@ def servers(facts: FleetFacts) -> list[Finding]:
 
 
 def quorum(count: int) -> list[Finding]:
-    """An even number of servers survives no more failures than the odd number below it."""
+    """An even number of servers tolerates no more failures than the odd number below it."""
     if count % 2:
         return []
     return [
@@ -226,10 +196,7 @@ def _too_old(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _versions(facts: FleetFacts) -> Iterator[Finding]:
-    by_version: dict[str, list[str]] = {}
-    for name, version in facts.programs.items():
-        if version:
-            by_version.setdefault(version, []).append(name)
+    by_version = grouped((version, name) for name, version in facts.programs.items() if version)
     known = sorted(by_version, key=_numbers)
     if len({_numbers(version)[:2] for version in known}) < 2:
         return

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 
 from overweave.core.errors import Refused
-from overweave.core.model import Fleet
+from overweave.core.grouping import grouped
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.store import record_keys as keys
 from overweave.remote.facts.store.record_keys import Overlay
@@ -21,7 +21,6 @@ AGAIN = "then run the same command again"
 class Lost:
     """``hosts`` is what the fleet's hosts know, ``tree`` all keys in the store."""
 
-    fleet: Fleet
     facts: FleetFacts
     hosts: Mapping[str, Remembered]
     tree: Mapping[str, bytes]
@@ -30,7 +29,7 @@ class Lost:
     @property
     def via(self) -> str:
         """The host through which the plan writes to the store."""
-        return self.fleet.store_host.name
+        return self.facts.fleet.store_host.name
 
     @property
     def networks(self) -> tuple[str, ...]:
@@ -38,46 +37,14 @@ class Lost:
         return tuple(sorted({joined.network for host in self.hosts.values() for joined in host.joined}))
 
 
-def find_overlay(lost: Lost, id_: str) -> tuple[Overlay, list[Refused]]:
-    """An overlay, and refusals where its hosts contradict each other."""
+def find_overlay(lost: Lost, id_: str) -> Overlay:
+    """Of each subnet, the first host that has it counts. `conflicts` reports hosts that differ."""
     joined = tuple(j for host in lost.hosts.values() for j in host.joined if j.network == id_)
     name = joined[0].network_name
-    described = f"network {name} (id {id_[:12]})"
-    by_subnet: dict[IPv4Network, tuple[Segment, str]] = {}
-    refused = []
-    for host, remembered in lost.hosts.items():
-        for segment in remembered.segments.get(id_, ()):
-            other, where = by_subnet.setdefault(segment.subnet, (segment, host))
-            if (segment.vni, segment.gateway) != (other.vni, other.gateway):
-                refused.append(
-                    Refused(
-                        f"the hosts disagree about {segment.subnet} of {described}: VNI {other.vni} and "
-                        f"gateway {other.gateway} on {where}, "
-                        f"VNI {segment.vni} and {segment.gateway} on {host}",
-                        hint=f"restart the engine on the host that is wrong, {AGAIN}",
-                    )
-                )
-    segments = tuple(sorted((segment for segment, _ in by_subnet.values()), key=lambda s: s.vni))
-    for place in joined:
-        if not any(IPv4Address(place.address) in segment.subnet for segment in segments):
-            refused.append(
-                Refused(
-                    f"{place.container} has {place.address}, which is in none of the subnets of {described}",
-                    host=place.host,
-                    hint=f"`docker network disconnect -f {name} {place.container}`, {AGAIN}",
-                )
-            )
-        if not lost.facts.hosts[place.host].advertised:
-            refused.append(
-                Refused(
-                    f"the engine announces no address of this host, and {place.container} is on {described}",
-                    host=place.host,
-                    hint="compare `--cluster-advertise` in `systemctl cat docker` with `ip address` there",
-                )
-            )
-    wanted = lost.fleet.network.options if name == lost.fleet.network.name else {}
+    segments = tuple(sorted((seen[0][0] for seen in _segments(lost, id_)), key=lambda s: s.vni))
+    wanted = lost.facts.fleet.network.options if name == lost.facts.fleet.network.name else {}
     inside = [place for place in joined if place.networks == 1]
-    overlay = Overlay(
+    return Overlay(
         id=id_,
         name=name,
         segments=segments,
@@ -86,7 +53,37 @@ def find_overlay(lost: Lost, id_: str) -> tuple[Overlay, list[Refused]]:
         internal=bool(inside) and not any(place.outside for place in inside),
         created=min((place.created for place in joined if place.created), default=""),
     )
-    return overlay, refused
+
+
+def _segments(lost: Lost, id_: str) -> Iterable[list[tuple[Segment, str]]]:
+    """For each subnet of a network: what each host knows of it."""
+    known = ((s, host) for host, remembered in lost.hosts.items() for s in remembered.segments.get(id_, ()))
+    return grouped((segment.subnet, (segment, host)) for segment, host in known).values()
+
+
+def _disagreements(lost: Lost, overlay: Overlay) -> Iterator[Refused]:
+    described = f"network {overlay.name} (id {overlay.id[:12]})"
+    for (first, where), *others in _segments(lost, overlay.id):
+        for segment, host in others:
+            if (segment.vni, segment.gateway) != (first.vni, first.gateway):
+                yield Refused(
+                    f"the hosts disagree about {segment.subnet} of {described}: VNI {first.vni} and gateway "
+                    f"{first.gateway} on {where}, VNI {segment.vni} and {segment.gateway} on {host}",
+                    hint=f"restart the engine on the host that is wrong, {AGAIN}",
+                )
+    for place in overlay.joined:
+        if not any(IPv4Address(place.address) in segment.subnet for segment in overlay.segments):
+            yield Refused(
+                f"{place.container} has {place.address}, which is in none of the subnets of {described}",
+                host=place.host,
+                hint=f"`docker network disconnect -f {overlay.name} {place.container}`, {AGAIN}",
+            )
+        if not lost.facts.hosts[place.host].advertised:
+            yield Refused(
+                f"the engine announces no address of this host, and {place.container} is on {described}",
+                host=place.host,
+                hint="compare `--cluster-advertise` in `systemctl cat docker` with `ip address` there",
+            )
 
 
 BACKUP = "`fab store-restore FILE` puts a backup of the store back"
@@ -98,18 +95,16 @@ def unnamed_engines(lost: Lost) -> list[Refused]:
     alive = {
         str(member.address) for view in lost.facts.views.values() for member in view.members if member.alive
     }
-    if not (others := sorted(alive - own)):
-        return []
-    return [
-        Refused(
-            f"engines on other hosts take part in the overlay: {', '.join(others)}",
-            hint="name all hosts of the overlay, or addresses of their containers would be given out twice",
-        )
-    ]
+    others = ", ".join(sorted(alive - own))
+    hint = "name all hosts of the overlay, or addresses of their containers would be assigned twice"
+    return (
+        [Refused(f"engines on other hosts take part in the overlay: {others}", hint=hint)] if others else []
+    )
 
 
 def conflicts(lost: Lost, overlay: Overlay) -> Iterator[Refused]:
-    """Records that contradict this network, and other networks that use its name, subnets or VNIs."""
+    """Hosts and records that contradict this network, and other networks with its name, subnets or VNIs."""
+    yield from _disagreements(lost, overlay)
     for network in lost.records.networks.values():
         yield from (
             _contradictions(overlay, network) if network.id == overlay.id else _clashes(overlay, network)
@@ -140,13 +135,10 @@ def _contradictions(overlay: Overlay, network: Network) -> Iterator[Refused]:
             yield Refused(f"{record} has no {segment.subnet}, which its containers use", hint=BACKUP)
         # The VNI is 0 until the first container joins.
         elif (recorded := vnis.get(segment.subnet, 0)) not in (0, segment.vni):
-            yield Refused(
-                (
-                    f"{record} says VNI {recorded} for {segment.subnet}, and its containers use VNI "
-                    f"{segment.vni}"
-                ),
-                hint=BACKUP,
+            seen = (
+                f"{record} says VNI {recorded} for {segment.subnet}, and its containers use VNI {segment.vni}"
             )
+            yield Refused(seen, hint=BACKUP)
 
 
 def _clashes(overlay: Overlay, network: Network) -> Iterator[Refused]:

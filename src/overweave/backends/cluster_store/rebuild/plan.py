@@ -18,7 +18,7 @@ from overweave.remote.steps import KeyWrite, Plan, PutKeys, Stage, make_plan, so
 
 from .overlays import AGAIN, Lost, conflicts, find_overlay, unnamed_engines
 
-HELD = "containers use it, and the store would give it out again"
+HELD = "containers use it, and the store would assign it again"
 MISSING = "containers use it, and the store has no record of it"
 
 
@@ -30,33 +30,29 @@ def rebuild(
     It overwrites only counts, and lists, which get longer. It removes an endpoint's record only if its
     container has a new endpoint.
     """
-    lost = Lost(facts.fleet, facts, hosts, tree, store_records.parse_records(tree))
+    lost = Lost(facts, hosts, tree, store_records.parse_records(tree))
     refused = unnamed_engines(lost)
-    overlays = []
     try:
-        for id_ in lost.networks:
-            overlay, wrong = find_overlay(lost, id_)
-            refused += [*wrong, *conflicts(lost, overlay)]
-            overlays.append(overlay)
+        overlays = [find_overlay(lost, id_) for id_ in lost.networks]
+        for overlay in overlays:
+            refused += [*conflicts(lost, overlay)]
         if refused:
             return Plan(), refused
         plan = make_plan(
-            Stage("what is given out", tuple(_given_out(lost, overlays))),
+            Stage("what is given out", tuple(_allocations(lost, overlays))),
             Stage("networks", tuple(step for o in overlays for step in _write_network(lost, o))),
         )
     except ValueError as e:
+        hint = f"find out what wrote it; if nothing needs that key, delete it, {AGAIN}"
         return Plan(), [
             *refused,
-            Refused(
-                f"a record in the store is unreadable: {one_line(e, 300)}",
-                hint=f"find out what wrote it; if nothing needs that key, delete it, {AGAIN}",
-            ),
+            Refused(f"a record in the store is unreadable: {one_line(e, 300)}", hint=hint),
         ]
     return plan, []
 
 
-def _given_out(lost: Lost, overlays: Iterable[Overlay]) -> Iterator[PutKeys]:
-    """Comes first: when the network is visible again, nothing in use may be given out a second time."""
+def _allocations(lost: Lost, overlays: Iterable[Overlay]) -> Iterator[PutKeys]:
+    """Comes first: when the network is visible again, nothing in use may be assigned a second time."""
     used: dict[IPv4Network, list[str]] = {}
     for overlay in overlays:
         for segment in overlay.segments:
@@ -68,15 +64,10 @@ def _given_out(lost: Lost, overlays: Iterable[Overlay]) -> Iterator[PutKeys]:
     wanted: list[tuple[str, Callable[[bytes | None], bytes], str]] = [
         (keys.VNIS, lambda old: keys.vnis(old, vnis), f"VNI {some(map(str, vnis))}"),
         (keys.CONFIG, lambda old: keys.pools(old, used), f"subnet {some(map(str, used))}"),
-        *(
-            (
-                keys.mask_key(subnet),
-                partial(keys.mask, subnet=subnet, used=addresses),
-                f"{some(addresses)} of {subnet}",
-            )
-            for subnet, addresses in used.items()
-        ),
     ]
+    for subnet, addresses in used.items():
+        mask = partial(keys.mask, subnet=subnet, used=addresses)
+        wanted.append((keys.mask_key(subnet), mask, f"{some(addresses)} of {subnet}"))
     for key, make, what in wanted:
         old = lost.tree.get(key)
         try:
@@ -84,7 +75,7 @@ def _given_out(lost: Lost, overlays: Iterable[Overlay]) -> Iterator[PutKeys]:
         except ValueError as e:
             raise ValueError(f"{key}: {e}") from e
         if new != old:
-            does = f"note in the store that {what} can't be given out"
+            does = f"reserve {what} in the store"
             yield PutKeys(lost.via, HELD, does, (KeyWrite(key, old, new),))
 
 

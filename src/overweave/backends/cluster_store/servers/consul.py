@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from overweave.backends.cluster_store import backup_timer
@@ -10,10 +10,9 @@ from overweave.backends.cluster_store.deploy import start_store
 from overweave.backends.cluster_store.preflight import store as store_checks
 from overweave.core.findings import Finding, error, refusals, warning
 from overweave.core.model import Fleet
-from overweave.overlay.addresses import Advertise, addresses
+from overweave.overlay.addresses import addresses
 from overweave.overlay.roles import spread
 from overweave.remote.facts.docker_unit import Unit
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import (
     AwaitAgent,
@@ -33,10 +32,11 @@ from overweave.remote.steps import (
 )
 from overweave.remote.stores import consul
 
-from .health import Server, Standing, counted, needed
+from .health import Server, StoreCluster, counted, needed
 
 FILES = (WriteFile, WriteSecret, RemoveFile)
 RECOVER = "`fab store-recover-quorum --from HOST`"
+DEPLOY_FIRST = "run `fab deploy-overlay` first"
 OF_ETCD = "see docs/cluster-store/etcd.md"
 FEWEST = 2
 """Servers of a store with an agent on every host; a single server is run in another way."""
@@ -57,46 +57,45 @@ def marked(fleet: Fleet, servers: Sequence[str]) -> Fleet:
     return replace(fleet, hosts=tuple(replace(host, store=host.name in servers) for host in fleet.hosts))
 
 
-def servers_after(fleet: Fleet, standing: Standing, change: Change) -> tuple[str, ...]:
-    now = {server.host for server in standing.servers}
+def servers_after(fleet: Fleet, cluster: StoreCluster, change: Change) -> tuple[str, ...]:
+    now = {server.host for server in cluster.servers}
     return tuple(n for n in fleet.names if n in (now | {*change.add}) - {*change.remove})
 
 
-def findings(facts: FleetFacts, standing: Standing, change: Change) -> list[Finding]:
+def findings(facts: FleetFacts, cluster: StoreCluster, change: Change) -> list[Finding]:
     """Errors prevent the change."""
     in_etcd = facts.fleet.store.in_etcd
-    if blocked := [*([] if in_etcd else topology(facts)), *led(standing, OF_ETCD if in_etcd else RECOVER)]:
+    if blocked := [*([] if in_etcd else topology(facts)), *led(cluster, OF_ETCD if in_etcd else RECOVER)]:
         return blocked
-    if strange := [*_strangers(standing, change), *_unfit_hosts(facts, change)]:
+    if strange := [*_strangers(cluster, change), *_unfit_hosts(facts, change)]:
         return strange
-    numbers = [*_too_few(facts.fleet, standing, change)]
+    numbers = [*_too_few(facts.fleet, cluster, change)]
     if refusals(numbers):
         return numbers
-    names = _name_clashes(facts, standing, change)
-    return [*numbers, *names, *_undeployed_changes(facts, standing, change)]
+    wanted = facts.with_fleet(marked(facts.fleet, servers_after(facts.fleet, cluster, change)))
+    name_clashes = (finding for finding in store_checks.place(wanted) if finding.check == "store.name")
+    return [*numbers, *name_clashes, *_undeployed_changes(wanted, change)]
 
 
-def plan(facts: FleetFacts, standing: Standing, change: Change) -> Plan:
+def plan(facts: FleetFacts, cluster: StoreCluster, change: Change) -> Plan:
     """Removes dead servers first, then adds the new ones, then removes living ones, so that the number of
     living servers never drops below what it must. The other hosts only get a new list of servers."""
-    wanted = servers_after(facts.fleet, standing, change)
+    wanted = servers_after(facts.fleet, cluster, change)
     fleet = marked(facts.fleet, wanted)
     facts = facts.with_fleet(fleet)
-    advertise, _ = addresses(facts)
     steps = store_steps(facts)
-    staying = tuple(n for n in wanted if (server := standing.of(n)) is not None and server.alive)
-    at = next((n for n in staying if n == standing.leading), next(iter(staying), ""))
+    staying = tuple(n for n in wanted if cluster.is_alive(n))
+    at = next((n for n in staying if n == cluster.leading), next(iter(staying), ""))
     first: list[Stage] = []
     if gone := change.gone:
         why = "its host is gone"
         first.append(Stage("dead server", (RemovePeer(at, why, gone.id, gone.name, gone.address),)))
     last: list[Stage] = []
     for name in change.remove:
-        stages = _remove_stages(name, fleet.store.run_as, steps[name], staying, advertise, standing)
-        server = standing.of(name)
-        (last if server is not None and server.alive else first).extend(stages)
+        stages = _remove_stages(facts, cluster, name, steps[name], staying)
+        (last if cluster.is_alive(name) else first).extend(stages)
     added = [
-        stage for name in change.add for stage in _add_stages(name, steps[name], staying, advertise, standing)
+        stage for name in change.add for stage in _add_stages(facts, cluster, name, steps[name], staying)
     ]
     lists = [
         step for name in fleet.names if name not in (*change.add, *change.remove) for step in steps[name]
@@ -118,56 +117,45 @@ def store_steps(facts: FleetFacts) -> dict[str, list[Step]]:
     return steps
 
 
-def gate(hosts: Sequence[str], advertise: Mapping[str, Advertise], title: str) -> Stage:
+def gate(facts: FleetFacts, hosts: Sequence[str], title: str) -> Stage:
     """Waits until the engines are registered again; if they aren't, the changes to these hosts are undone."""
+    advertise, _ = addresses(facts)
     nodes = {name: advertise[name].node for name in hosts}
     why = "its engine needs its agent" if len(hosts) == 1 else "their engines need their agents"
-    return Stage(title, (PassGate("", why, tuple(hosts), nodes, {}, {}),))
+    return Stage(title, (PassGate("", why, tuple(hosts), nodes, {}, {}),) if hosts else ())
+
+
+def gated(facts: FleetFacts, name: str, *steps: Step) -> list[Stage]:
+    """The change of one server, and its gate."""
+    return [Stage(f"server {name}", steps, guarded=True), gate(facts, (name,), f"gate of {name}")]
 
 
 def _add_stages(
-    name: str,
-    steps: Sequence[Step],
-    staying: Sequence[str],
-    advertise: Mapping[str, Advertise],
-    standing: Standing,
+    facts: FleetFacts, cluster: StoreCluster, name: str, steps: Sequence[Step], staying: Sequence[str]
 ) -> list[Stage]:
-    server = standing.of(name)
+    server = cluster.of(name)
     if not steps and server is not None and server.voter and server.alive:
         return []
     others = tuple(n for n in staying if n != name)
     wait = AwaitAgent(name, "a server is of no use until it votes", others, votes=True)
-    return [
-        Stage(f"server {name}", (*steps, wait), guarded=True),
-        gate((name,), advertise, f"gate of {name}"),
-    ]
+    return gated(facts, name, *steps, wait)
 
 
 def _remove_stages(
-    name: str,
-    run_as: str,
-    steps: Sequence[Step],
-    staying: Sequence[str],
-    advertise: Mapping[str, Advertise],
-    standing: Standing,
+    facts: FleetFacts, cluster: StoreCluster, name: str, steps: Sequence[Step], staying: Sequence[str]
 ) -> list[Stage]:
-    server = standing.of(name)
+    server = cluster.of(name)
     if server is None and not steps:
         return []
-    agent = standing.agents.get(name)
+    agent = cluster.agents.get(name)
     agent_name = server.name if server else agent.name if agent else ""
     others = tuple(n for n in staying if n != name)
     # The settings first, so that a restart in between doesn't make it a server again.
     files = [step for step in steps if isinstance(step, FILES)]
-    retire = RetireServer(
-        name, "the host is to have no server", server.id if server else "", agent_name, others, run_as
-    )
-    wait = AwaitAgent(name, "its engine needs an agent", others)
+    why, run_as = "the host is to have no server", facts.fleet.store.run_as
+    retire = RetireServer(name, why, server.id if server else "", agent_name, others, run_as)
     rest = [step for step in steps if not isinstance(step, FILES)]
-    return [
-        Stage(f"server {name}", (*files, retire, *rest, wait), guarded=True),
-        gate((name,), advertise, f"gate of {name}"),
-    ]
+    return gated(facts, name, *files, retire, *rest, AwaitAgent(name, "its engine needs an agent", others))
 
 
 def topology(facts: FleetFacts) -> Iterator[Finding]:
@@ -181,11 +169,11 @@ def topology(facts: FleetFacts) -> Iterator[Finding]:
     )
 
 
-def led(standing: Standing, gone: str = RECOVER) -> Iterator[Finding]:
+def led(cluster: StoreCluster, gone: str = RECOVER) -> Iterator[Finding]:
     """``gone``: what to do if the servers are gone for good."""
-    if standing.leader:
+    if cluster.leader:
         return
-    voters = f": {counted(standing.voters)}" if standing.voters else ""
+    voters = f": {counted(cluster.voters)}" if cluster.voters else ""
     yield error(
         "servers.leader",
         f"the store has no leader{voters}",
@@ -194,8 +182,8 @@ def led(standing: Standing, gone: str = RECOVER) -> Iterator[Finding]:
     )
 
 
-def _strangers(standing: Standing, change: Change) -> Iterator[Finding]:
-    for server in standing.servers:
+def _strangers(cluster: StoreCluster, change: Change) -> Iterator[Finding]:
+    for server in cluster.servers:
         if not server.host and server != change.gone:
             state = "alive" if server.alive else "not alive"
             yield error(
@@ -211,25 +199,18 @@ def _strangers(standing: Standing, change: Change) -> Iterator[Finding]:
 def _unfit_hosts(facts: FleetFacts, change: Change) -> Iterator[Finding]:
     for name in (*change.add, *change.remove):
         host = facts.hosts[name]
-        if not isinstance(host.engine, Engine) or not host.engine.running:
-            yield error(
-                "servers.engine",
-                "the engine is not running",
-                host=name,
-                fix="start it: `systemctl start docker`; if the host is gone for good, add --dead",
-            )
+        if not host.running:
+            fix = "start it: `systemctl start docker`; if the host is gone for good, add --dead"
+            yield error("servers.engine", "the engine is not running", fix=fix, host=name)
         elif not isinstance(host.unit, Unit) or not host.advertised:
             yield error(
-                "servers.engine",
-                "the host is not part of the overlay yet",
-                host=name,
-                fix="run `fab deploy-overlay` first",
+                "servers.engine", "the host is not part of the overlay yet", fix=DEPLOY_FIRST, host=name
             )
 
 
-def _too_few(fleet: Fleet, standing: Standing, change: Change) -> Iterator[Finding]:
-    after = servers_after(fleet, standing, change)
-    alive = sum((server := standing.of(n)) is None or server.alive for n in after)
+def _too_few(fleet: Fleet, cluster: StoreCluster, change: Change) -> Iterator[Finding]:
+    after = servers_after(fleet, cluster, change)
+    alive = sum((server := cluster.of(n)) is None or server.alive for n in after)
     if len(after) < (1 if fleet.store.in_etcd else FEWEST):
         yield error(
             "servers.fewest",
@@ -248,59 +229,39 @@ def _too_few(fleet: Fleet, standing: Standing, change: Change) -> Iterator[Findi
             fix="bring the dead servers back, or replace them first: `fab store-replace-server HOST`",
         )
         return
-    for server in standing.dead:
+    for server in cluster.dead:
         if server.host in after:
             yield warning(
                 "servers.dead",
                 f"server {server.label} is not alive",
-                matters=counted(standing.voters),
+                matters=counted(cluster.voters),
                 fix=f"`fab store-replace-server {server.host}`",
             )
     yield from store_checks.quorum(len(after))
 
 
-def _name_clashes(facts: FleetFacts, standing: Standing, change: Change) -> list[Finding]:
-    """Containers that have the name of the store's container."""
-    wanted = marked(facts.fleet, servers_after(facts.fleet, standing, change))
-    return [
-        finding for finding in store_checks.place(facts.with_fleet(wanted)) if finding.check == "store.name"
-    ]
-
-
-def _undeployed_changes(facts: FleetFacts, standing: Standing, change: Change) -> Iterator[Finding]:
-    """Differences from the inventory that a deployment has to settle first."""
-    wanted = marked(facts.fleet, servers_after(facts.fleet, standing, change))
-    for name, steps in store_steps(facts.with_fleet(wanted)).items():
+def _undeployed_changes(wanted: FleetFacts, change: Change) -> Iterator[Finding]:
+    """Differences from the inventory that a deployment has to resolve first."""
+    for name, steps in store_steps(wanted).items():
         others = [step for step in steps if not isinstance(step, FILES)]
         if others and name not in (*change.add, *change.remove):
-            yield error(
-                "servers.differs",
-                f"the store on this host differs from the inventory: {some(map(str, others))}",
-                host=name,
-                fix="run `fab deploy-overlay` first",
-            )
+            seen = f"the store on this host differs from the inventory: {some(map(str, others))}"
+            yield error("servers.differs", seen, fix=DEPLOY_FIRST, host=name)
 
 
-def servers_left(standing: Standing, remove: str, gone: Server | None) -> int:
+def servers_left(cluster: StoreCluster, remove: str, gone: Server | None) -> int:
     """How many of today's servers are left without these."""
-    return sum(server != gone and (not remove or server.host != remove) for server in standing.servers)
+    return sum(server != gone and (not remove or server.host != remove) for server in cluster.servers)
 
 
-def best_host(facts: FleetFacts, standing: Standing, without: str) -> str:
+def best_host(facts: FleetFacts, cluster: StoreCluster, without: str) -> str:
     """The host that a deployment would choose for the next server, "" if no host can run one."""
-    stay = [server.host for server in standing.servers if server.host and server.host != without]
-    able = [
-        host
-        for host in facts.fleet.hosts
-        if host.name in stay
-        or (
-            host.name != without
-            and isinstance(engine := facts.hosts[host.name].engine, Engine)
-            and engine.running
-            and facts.hosts[host.name].advertised
-        )
-    ]
-    return next(iter(spread(able, stay, 1)), "")
+    stay = [server.host for server in cluster.servers if server.host and server.host != without]
+    able = {
+        name for name, host in facts.hosts.items() if name != without and host.running and host.advertised
+    }
+    hosts = [host for host in facts.fleet.hosts if host.name in {*stay, *able}]
+    return next(iter(spread(hosts, stay, 1)), "")
 
 
 def inventory_needs(fleet: Fleet, servers: Sequence[str]) -> str:

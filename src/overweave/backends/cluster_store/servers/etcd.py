@@ -33,7 +33,7 @@ from overweave.remote.steps import (
 from overweave.remote.stores import etcd
 
 from .consul import Change, marked, servers_after, store_steps
-from .health import Server, Standing
+from .health import Server, StoreCluster
 
 REMOVED = "the host is to have no server"
 PAIR = 2
@@ -42,21 +42,20 @@ PAIR = 2
 
 def summarize_servers(
     facts: FleetFacts, leader: str, servers: Sequence[tuple[etcd_facts.Member, ServerState | str]]
-) -> Standing:
+) -> StoreCluster:
     """Like `health.summarize_servers`, from what the servers say. ``leader`` is an address with its port."""
 
     def server(member: etcd_facts.Member, answer: ServerState | str) -> Server:
-        address = member.address.rpartition(":")[0]
-        host = next((name for name, h in facts.hosts.items() if h.interfaces.holding(address)), "")
+        host = facts.host_at(member.address.rpartition(":")[0])
         alive = isinstance(answer, ServerState) and answer.healthy
         return Server(host, member.id, member.name, member.address, member.address == leader, True, alive)
 
-    return Standing(leader, tuple(server(member, answer) for member, answer in servers))
+    return StoreCluster(leader, tuple(server(member, answer) for member, answer in servers))
 
 
-def findings(fleet: Fleet, standing: Standing, change: Change) -> Iterator[Finding]:
+def findings(fleet: Fleet, cluster: StoreCluster, change: Change) -> Iterator[Finding]:
     """What prevents the change, in addition to `consul.findings`."""
-    stay = [s for s in standing.servers if s != change.gone and s.host not in change.remove]
+    stay = [s for s in cluster.servers if s != change.gone and s.host not in change.remove]
     for server in stay:
         if change.add and not server.alive and server.host not in change.add:
             yield error(
@@ -65,7 +64,7 @@ def findings(fleet: Fleet, standing: Standing, change: Change) -> Iterator[Findi
                 matters="etcd accepts no new server meanwhile",
                 fix=f"`fab store-replace-server {server.host or server.ip}`",
             )
-    if len(servers_after(fleet, standing, change)) == PAIR:
+    if len(servers_after(fleet, cluster, change)) == PAIR:
         yield error(
             "servers.pair",
             f"{PAIR} servers would be left",
@@ -76,46 +75,45 @@ def findings(fleet: Fleet, standing: Standing, change: Change) -> Iterator[Findi
         )
 
 
-def host_to_ask(standing: Standing, change: Change) -> str:
+def host_to_ask(cluster: StoreCluster, change: Change) -> str:
     """The host whose server makes the change: the leader's, if it stays."""
-    stay = [s.host for s in standing.servers if s.host and s.alive and s.host not in change.remove]
-    return standing.leading if standing.leading in stay else next(iter(stay), "")
+    stay = [s.host for s in cluster.servers if s.host and s.alive and s.host not in change.remove]
+    return cluster.leading if cluster.leading in stay else next(iter(stay), "")
 
 
-def plan(facts: FleetFacts, standing: Standing, change: Change) -> Plan:
+def plan(facts: FleetFacts, cluster: StoreCluster, change: Change) -> Plan:
     """Removes dead servers before new ones are added, and living ones once no engine has them on its list."""
-    fleet = marked(facts.fleet, servers_after(facts.fleet, standing, change))
+    fleet = marked(facts.fleet, servers_after(facts.fleet, cluster, change))
     facts = facts.with_fleet(fleet)
     advertise, _ = addresses(facts)
     steps = store_steps(facts)
-    via = host_to_ask(standing, change)
+    via = host_to_ask(cluster, change)
     first: list[Stage] = []
     last: list[Stage] = []
     if change.gone:
         first.append(_off_list(via, "its host is gone", change.gone))
     for name in change.remove:
-        server = standing.of(name)
-        stages = _remove_stages(facts, facts.hosts[name], server, via)
-        (last if server is not None and server.alive else first).extend(stages)
+        stages = _remove_stages(facts, facts.hosts[name], cluster.of(name), via)
+        (last if cluster.is_alive(name) else first).extend(stages)
     added: list[Stage] = []
     lists = {name: [s for s in steps[name] if isinstance(s, WriteFile)] for name in fleet.servers}
-    dead = {change.gone, *(s for s in standing.servers if s.host in change.remove and not s.alive)}
-    known = {s.name or s.host: s.ip for s in standing.servers if s not in dead}
+    dead = {change.gone, *(s for s in cluster.servers if s.host in change.remove and not s.alive)}
+    known = {s.name or s.host: s.ip for s in cluster.servers if s not in dead}
     for name in change.add:
-        server = standing.of(name)
+        server = cluster.of(name)
         if server is None or not server.alive:
             if server is not None and server.name and not store_agent.store_volumes(facts.hosts[name]):
                 why = "its data are lost, and it can't go on without them"
                 first.append(_off_list(via, why, server))
             known[name] = advertise[name].address
             joining = etcd.config(fleet.store, name=name, servers=known, joins=True)
-            added += _add_stages(facts, advertise, name, steps[name], via, joining)
-            settled = cluster_host.store_config(facts, advertise, name)
-            lists[name] = [WriteFile(name, "the server has joined", etcd.CONFIG, settled, joining)]
+            added += _add_stages(facts, name, steps[name], via, joining)
+            joined = cluster_host.store_config(facts, advertise, name)
+            lists[name] = [WriteFile(name, "the server has joined", etcd.CONFIG, joined, joining)]
     return make_plan(
         *first,
         *added,
-        *_engine_stages(facts, advertise, standing),
+        *_engine_stages(facts, advertise, cluster),
         *last,
         Stage("lists of servers", tuple(step for write_files in lists.values() for step in write_files)),
     )
@@ -126,15 +124,9 @@ def _off_list(via: str, why: str, server: Server) -> Stage:
     return Stage(f"list without {server.host or server.name}", (step,))
 
 
-def _add_stages(
-    facts: FleetFacts,
-    advertise: Mapping[str, Advertise],
-    name: str,
-    steps: Sequence[Step],
-    via: str,
-    joining: str,
-) -> list[Stage]:
+def _add_stages(facts: FleetFacts, name: str, steps: Sequence[Step], via: str, joining: str) -> list[Stage]:
     """Everything is in place before the server goes on the list: from then on it counts for the quorum."""
+    advertise, _ = addresses(facts)
     runs = [step for step in steps if agent_steps.runs_store(step)]
     others = [s for s in steps if not agent_steps.runs_store(s) and not isinstance(s, WriteFile)]
     write = cluster_host.write_store_config(facts.hosts[name], joining)
@@ -151,12 +143,14 @@ def _add_stages(
     ]
 
 
-def _engine_stages(facts: FleetFacts, advertise: Mapping[str, Advertise], standing: Standing) -> list[Stage]:
+def _engine_stages(
+    facts: FleetFacts, advertise: Mapping[str, Advertise], cluster: StoreCluster
+) -> list[Stage]:
     """The leader's engine restarts last, which costs the fewest elections."""
     fleet = facts.fleet
     servers = [advertise[name].address for name in fleet.servers]
-    running = {*fleet.servers, *(s.host for s in standing.servers if s.alive)}
-    order = sorted(fleet.names, key=lambda name: (name in running, name == standing.leading))
+    running = {*fleet.servers, *(s.host for s in cluster.servers if s.alive)}
+    order = sorted(fleet.names, key=lambda name: (name in running, name == cluster.leading))
     parts: dict[str, list[Step]] = {}
     for name in order:
         host = facts.hosts[name]
@@ -183,7 +177,4 @@ def _remove_stages(facts: FleetFacts, host: HostFacts, server: Server | None, vi
     away = agent_steps.remove(host, REMOVED)
     secrets = [s for s in cluster_host.write_credentials(facts, host, None) if isinstance(s, RemoveFile)]
     config = [RemoveFile(host.name, REMOVED, etcd.CONFIG)] if host.store_config else []
-    return [
-        *off,
-        Stage(f"server {host.name}", (*away, *secrets, *config)),
-    ]
+    return [*off, Stage(f"server {host.name}", (*away, *secrets, *config))]

@@ -43,7 +43,7 @@ class Server:
 
 
 @dataclass(frozen=True)
-class Standing:
+class StoreCluster:
     """``agents``: what agents say about themselves, by host; ``members``: all agents that the gossip knows.
     ``leader`` is an address, "" while there is none."""
 
@@ -73,6 +73,9 @@ class Standing:
     def of(self, host: str) -> Server | None:
         return next((server for server in self.servers if server.host == host), None)
 
+    def is_alive(self, host: str) -> bool:
+        return (server := self.of(host)) is not None and server.alive
+
 
 def counted(servers: Iterable[Server]) -> str:
     """For messages: how many servers there are, how many are alive, and how many are needed."""
@@ -87,15 +90,12 @@ def summarize_servers(
     peers: Iterable[Peer],
     members: Iterable[Member],
     agents: Mapping[str, Agent],
-) -> Standing:
+) -> StoreCluster:
     all_ = tuple(members)
     by_id = {member.id: member for member in all_ if member.id}
 
     def server(peer: Peer) -> Server:
-        address = peer.address.rpartition(":")[0]
-        host = next(
-            (name for name, host_facts in facts.hosts.items() if host_facts.interfaces.holding(address)), ""
-        )
+        host = facts.host_at(peer.address.rpartition(":")[0])
         agent = agents.get(host)
         member = by_id.get(peer.id)
         answers = agent is not None and agent.id == peer.id and agent.server
@@ -110,4 +110,4 @@ def summarize_servers(
             agent.raft if agent is not None and answers else None,
         )
 
-    return Standing(leader, tuple(server(peer) for peer in peers), dict(agents), all_)
+    return StoreCluster(leader, tuple(server(peer) for peer in peers), dict(agents), all_)

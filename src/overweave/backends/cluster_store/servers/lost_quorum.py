@@ -8,8 +8,6 @@ from overweave.backends.cluster_store import agent as store_agent
 from overweave.backends.cluster_store import agent_steps
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import Fleet
-from overweave.overlay.addresses import addresses
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import (
     AwaitAgent,
@@ -26,37 +24,35 @@ from overweave.remote.steps import (
 from overweave.remote.stores import consul
 
 from .consul import gate, marked, store_steps, topology
-from .health import Server, Standing, counted, needed
+from .health import StoreCluster, counted, needed
 
 
-def findings(facts: FleetFacts, standing: Standing, host: str) -> list[Finding]:
-    """Errors prevent the recovery. ``standing`` is what the server on ``host`` has on disk."""
+def findings(facts: FleetFacts, cluster: StoreCluster, host: str) -> list[Finding]:
+    """Errors prevent the recovery. ``cluster`` is what the server on ``host`` has on disk."""
     fleet = facts.fleet
     if blocked := list(topology(facts)):
         return blocked
     return [
-        *_has_quorum(fleet, standing),
-        *_unfit_server(fleet, standing, host),
-        *_other_servers(fleet, standing, host),
+        *_has_quorum(fleet, cluster),
+        *_unfit_server(fleet, cluster, host),
+        *_other_servers(fleet, cluster),
     ]
 
 
-def plan(facts: FleetFacts, standing: Standing, host: str) -> Plan:
+def plan(facts: FleetFacts, cluster: StoreCluster, host: str) -> Plan:
     """The other servers drop their data before this one leads, so that no second leader can arise. Then they
     start as new servers and copy everything from it."""
     fleet = facts.fleet
-    survivor = standing.of(host)
+    survivor = cluster.of(host)
     assert survivor is not None
     run_as = fleet.store.run_as
-    servers = [server.host for server in standing.servers if server.host]
+    servers = [server.host for server in cluster.servers if server.host]
     others = [name for name in servers if name != host]
     steps = store_steps(facts.with_fleet(marked(facts.fleet, servers)))
-    advertise, _ = addresses(facts)
     forget: list[Step] = []
     rejoin: list[Step] = []
     for name in others:
-        engine = facts.hosts[name].engine
-        if not isinstance(engine, Engine) or not engine.running:
+        if not facts.hosts[name].running:
             continue
         if store_agent.find_part(facts.hosts[name]) is not None:
             forget.append(ForgetQuorum(name, "with its old data it could become a second leader", run_as))
@@ -69,46 +65,37 @@ def plan(facts: FleetFacts, standing: Standing, host: str) -> Plan:
     # A single server has no list to give. The next server that is added brings it.
     rest = [name for name in fleet.names if name not in others and len(servers) > 1]
     lists = [step for name in rest for step in steps[name] if isinstance(step, WriteFile)]
-    why = f"too few of the {len(standing.voters)} servers are left for a quorum"
+    why = f"too few of the {len(cluster.voters)} servers are left for a quorum"
+    recover = RecoverQuorum(host, why, survivor.id, survivor.address, run_as)
     return make_plan(
         Stage("old servers", tuple(forget)),
-        Stage(
-            "recovery",
-            (
-                RecoverQuorum(host, why, survivor.id, survivor.address, run_as),
-                AwaitLeader(host, "it must lead alone"),
-            ),
-        ),
+        Stage("recovery", (recover, AwaitLeader(host, "it must lead alone"))),
         Stage("servers again", tuple(rejoin)),
-        *((gate(back, advertise, "gate of servers"),) if back else ()),
+        gate(facts, back, "gate of servers"),
         Stage("lists of servers", tuple(lists)),
     )
 
 
-def _has_quorum(fleet: Fleet, standing: Standing) -> Iterator[Finding]:
-    if standing.leader:
+def _has_quorum(fleet: Fleet, cluster: StoreCluster) -> Iterator[Finding]:
+    if cluster.leader:
         yield error(
             "recover.leader",
-            f"the store has a leader, {standing.leader}: the quorum is not lost",
+            f"the store has a leader, {cluster.leader}: the quorum is not lost",
             fix="to replace a server that is gone: `fab store-replace-server HOST --dead`",
         )
-    elif standing.voters and len(_alive(standing)) >= needed(len(standing.voters)):
+    elif cluster.voters and sum(s.alive for s in cluster.voters) >= needed(len(cluster.voters)):
         yield error(
             "recover.alive",
-            f"enough servers are alive for a quorum: {counted(standing.voters)}",
+            f"enough servers are alive for a quorum: {counted(cluster.voters)}",
             matters="they elect a leader by themselves within seconds",
             fix=f"see `fab store-status`; if it shows no leader, `{fleet.store.logs}` on a server says why",
         )
 
 
-def _alive(standing: Standing) -> list[Server]:
-    return [server for server in standing.voters if server.alive]
-
-
-def _unfit_server(fleet: Fleet, standing: Standing, host: str) -> Iterator[Finding]:
-    server = standing.of(host)
+def _unfit_server(fleet: Fleet, cluster: StoreCluster, host: str) -> Iterator[Finding]:
+    server = cluster.of(host)
     if server is None or not server.alive:
-        left = some(s.host for s in standing.servers if s.host and s.alive)
+        left = some(s.host for s in cluster.servers if s.host and s.alive)
         yield error(
             "recover.server",
             "no server of the store answers on this host",
@@ -119,7 +106,7 @@ def _unfit_server(fleet: Fleet, standing: Standing, host: str) -> Iterator[Findi
             else f"start it: `{fleet.store.start}`; or `fab store-restore FILE`",
         )
         return
-    for other in standing.servers:
+    for other in cluster.servers:
         if server.raft and other.raft and other.raft.last_index > server.raft.last_index:
             yield error(
                 "recover.newer",
@@ -131,10 +118,9 @@ def _unfit_server(fleet: Fleet, standing: Standing, host: str) -> Iterator[Findi
             )
 
 
-def _other_servers(fleet: Fleet, standing: Standing, host: str) -> Iterator[Finding]:
-    for server in standing.servers:
-        if server.host == host:
-            continue
+def _other_servers(fleet: Fleet, cluster: StoreCluster) -> Iterator[Finding]:
+    data = f"volume {consul.VOLUME}" if fleet.store.in_engine else f"folder {consul.DATA}"
+    for server in cluster.servers:
         if server.alive and not server.host:
             yield error(
                 "recover.elsewhere",
@@ -147,9 +133,5 @@ def _other_servers(fleet: Fleet, standing: Standing, host: str) -> Iterator[Find
                 "recover.gone",
                 f"server {server.label} is treated as gone for good",
                 matters="if two old servers came back, they could elect a second leader and split the fleet",
-                fix=f"never start it again with its {_data(fleet)}",
+                fix=f"never start it again with its {data}",
             )
-
-
-def _data(fleet: Fleet) -> str:
-    return f"volume {consul.VOLUME}" if fleet.store.in_engine else f"folder {consul.DATA}"

@@ -1,4 +1,4 @@
-"""Change the store's servers: look at them, plan the change, and carry it out."""
+"""Change the store's servers: gather their state, plan the change, and carry it out."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from overweave.backends.cluster_store import agent as store_agent
-from overweave.backends.cluster_store import store_facts as store_look
+from overweave.backends.cluster_store import store_facts as status
 from overweave.backends.cluster_store.backup import save as backup_save
 from overweave.backends.cluster_store.backup.format import Backup
 from overweave.backends.cluster_store.connection import (
@@ -18,16 +18,15 @@ from overweave.backends.cluster_store.connection import (
     refuse_without_consul,
 )
 from overweave.backends.cluster_store.gather import gather_for_store
-from overweave.backends.cluster_store.placement import servers_known_to
+from overweave.backends.cluster_store.placement import all_known_servers
 from overweave.backends.cluster_store.store_status import StoreState
-from overweave.core.errors import OverweaveError, Refused, StoreError, UsageError, refuse
+from overweave.core.errors import Refused, StoreError, refuse
 from overweave.core.findings import Finding, refusals
 from overweave.core.model import Fleet
 from overweave.core.parallel import each
-from overweave.overlay import changes, images
-from overweave.overlay.roles import default_servers
+from overweave.overlay import images
+from overweave.overlay.roles import check_host, default_servers
 from overweave.overlay.session import Session
-from overweave.remote.apply.run import apply
 from overweave.remote.apply.world import Done
 from overweave.remote.clients.image_archive import verify
 from overweave.remote.facts.fleet import FleetFacts
@@ -38,7 +37,7 @@ from . import consul as change
 from . import etcd as members
 from . import lost_quorum, upgrade
 from .consul import Change
-from .health import Server, Standing, summarize_servers
+from .health import Server, StoreCluster, summarize_servers
 
 
 @dataclass(frozen=True)
@@ -79,11 +78,11 @@ class Planned:
     findings: list[Finding]
     plan: Plan
     needs: str
-    servers: Standing
+    servers: StoreCluster
     after: tuple[str, ...]
 
 
-def look_at(session: Session, at: str = "") -> tuple[FleetFacts, Standing]:
+def look_at(session: Session, at: str = "") -> tuple[FleetFacts, StoreCluster]:
     """The state of all servers, as the server on host ``at`` sees it; "" asks any server that has a leader.
 
     Changes nothing on the hosts, and makes the host that answered the `serving` one.
@@ -91,45 +90,40 @@ def look_at(session: Session, at: str = "") -> tuple[FleetFacts, Standing]:
     facts = gather_for_store(session)
     if session.fleet.store.in_etcd:
         return facts, _gather_etcd(session, facts)
-    running = [name for name in session.fleet.names if _runs_store(facts, name)]
-    agents = each(
-        running, lambda name: store_facts.agent(consul_client(session, name)), cancel=session.cancel
-    ).values
+    clients = {name: consul_client(session, name) for name in _running(facts)}
+    agents = each(clients, lambda name: store_facts.agent(clients[name]), cancel=session.cancel).values
     # Servers first: without a leader, a client agent takes long to answer.
     candidates = [at] if at else sorted(agents, key=lambda name: not agents[name].server)
     answering = [name for name in candidates if name in agents]
     for name in answering:
         with contextlib.suppress(StoreError):
-            if leader := consul_client(session, name).leader():
-                store = consul_client(session, name)
-                standing = summarize_servers(
-                    facts, leader, store_facts.peers(store), store_facts.members(store), agents
-                )
-                ask_through(session, standing.leading or name)
-                return facts, standing
+            if leader := clients[name].leader():
+                peers, known = store_facts.peers(clients[name]), store_facts.members(clients[name])
+                cluster = summarize_servers(facts, leader, peers, known, agents)
+                ask_through(session, cluster.leading or name)
+                return facts, cluster
     for name in answering:
         with contextlib.suppress(StoreError):
-            store = consul_client(session, name)
-            peers = store_facts.peers_as_known(store)
-            return facts, summarize_servers(facts, "", peers, store_facts.members(store), agents)
-    return facts, Standing(agents=agents)
+            peers = store_facts.peers_as_known(clients[name])
+            return facts, summarize_servers(facts, "", peers, store_facts.members(clients[name]), agents)
+    return facts, StoreCluster(agents=agents)
 
 
-def _gather_etcd(session: Session, facts: FleetFacts) -> Standing:
-    for name in [name for name in session.fleet.names if _runs_store(facts, name)]:
+def _gather_etcd(session: Session, facts: FleetFacts) -> StoreCluster:
+    for name in _running(facts):
         ask_through(session, name)
         with contextlib.suppress(StoreError):
-            standing = members.summarize_servers(
-                facts, etcd_client(session, name).leader(), store_look.servers_of_etcd(session, facts)
+            cluster = members.summarize_servers(
+                facts, etcd_client(session, name).leader(), status.servers_of_etcd(session, facts)
             )
-            if standing.leader:
-                return standing
-    return Standing()
+            if cluster.leader:
+                return cluster
+    return StoreCluster()
 
 
-def _runs_store(facts: FleetFacts, name: str) -> bool:
-    part = store_agent.find_part(facts.hosts[name])
-    return part is not None and part.running
+def _running(facts: FleetFacts) -> list[str]:
+    """The hosts on which a server or an agent runs."""
+    return [n for n in facts.fleet.names if (part := store_agent.find_part(facts.hosts[n])) and part.running]
 
 
 def plan_change(session: Session, wanted: Fleet, request: Request) -> Planned:
@@ -140,25 +134,21 @@ def plan_change(session: Session, wanted: Fleet, request: Request) -> Planned:
     removed = "" if isinstance(request, AddServers) else request.host
     for name in (*_chosen_hosts(request), *filter(None, [removed])):
         check_host(session.fleet, name)
-    facts, standing = look_at(session)
+    facts, cluster = look_at(session)
     dead = None
-    if isinstance(request, RemoveServer) and request.dead and standing.servers:
-        dead = dead_server(facts, standing, request.dead)
-    wants = Change(
-        add=hosts_to_add(facts, standing, wanted, request, dead),
-        remove=(removed,) if removed else (),
-        gone=dead,
-    )
-    findings = change.findings(facts, standing, wants)
+    if isinstance(request, RemoveServer) and request.dead and cluster.servers:
+        dead = dead_server(facts, cluster, request.dead)
+    wants = Change(hosts_to_add(facts, cluster, wanted, request, dead), (removed,) if removed else (), dead)
+    findings = change.findings(facts, cluster, wants)
     in_etcd = session.fleet.store.in_etcd
     if in_etcd and not refusals(findings):
-        findings += members.findings(session.fleet, standing, wants)
+        findings += members.findings(session.fleet, cluster, wants)
     refuse(refusals(findings))
-    after = change.servers_after(session.fleet, standing, wants)
-    plan = (members.plan if in_etcd else change.plan)(facts, standing, wants)
+    after = change.servers_after(session.fleet, cluster, wants)
+    plan = (members.plan if in_etcd else change.plan)(facts, cluster, wants)
     if in_etcd:
-        ask_through(session, members.host_to_ask(standing, wants) or session.found.store_at)
-    return Planned(findings, plan, change.inventory_needs(wanted, after), standing, after)
+        ask_through(session, members.host_to_ask(cluster, wants) or session.found.store_at)
+    return Planned(findings, plan, change.inventory_needs(wanted, after), cluster, after)
 
 
 def _chosen_hosts(request: Request) -> tuple[str, ...]:
@@ -169,19 +159,19 @@ def _chosen_hosts(request: Request) -> tuple[str, ...]:
 
 
 def hosts_to_add(
-    facts: FleetFacts, standing: Standing, wanted: Fleet, request: Request, dead: Server | None
+    facts: FleetFacts, cluster: StoreCluster, wanted: Fleet, request: Request, dead: Server | None
 ) -> tuple[str, ...]:
     if named := _chosen_hosts(request):
         return named
     removed = ""
     if isinstance(request, RemoveServer):
         removed = request.host
-        enough = change.servers_left(standing, removed, dead) >= wanted_servers(wanted)
+        enough = change.servers_left(cluster, removed, dead) >= wanted_servers(wanted)
         # An interrupted replacement may have added the new server already.
         if enough or not isinstance(request, ReplaceServer):
             return ()
-    best = change.best_host(facts, standing, removed)
-    if not best and standing.leader:
+    best = change.best_host(facts, cluster, removed)
+    if not best and cluster.leader:
         raise Refused(
             "no other host can run a server of the store",
             hint="add a host to the inventory and run `fab deploy-overlay`, or run `fab store-remove-server`",
@@ -191,19 +181,19 @@ def hosts_to_add(
 
 def make_upgrade(session: Session, wanted: Fleet, image: str) -> Planned:
     """Raises like `plan_change`, and `UsageError` if the image's archive holds another image."""
-    facts, standing = look_at(session)
+    facts, cluster = look_at(session)
     refuse_without_consul(session.fleet)
-    findings = upgrade.findings(facts, standing, image)
+    findings = upgrade.findings(facts, cluster, image)
     refuse(refusals(findings))
     fleet = replace(session.fleet, store=replace(session.fleet.store, image=image))
     refuse(images.missing_archives(fleet))
-    plan = upgrade.plan(facts, standing, image)
+    plan = upgrade.plan(facts, cluster, image)
     for step in plan.steps:
         if isinstance(step, ProvideImage) and step.archive:
             verify(image, step.archive)
             break
-    after = tuple(name for name in session.fleet.names if standing.of(name))
-    return Planned(findings, plan, upgrade.inventory_needs(wanted, image), standing, after)
+    after = tuple(name for name in session.fleet.names if cluster.of(name))
+    return Planned(findings, plan, upgrade.inventory_needs(wanted, image), cluster, after)
 
 
 def wanted_servers(fleet: Fleet) -> int:
@@ -216,49 +206,30 @@ def wanted_servers(fleet: Fleet) -> int:
 def make_recovery(session: Session, wanted: Fleet, host: str) -> Planned:
     """Raises like `plan_change`."""
     check_host(session.fleet, host)
-    facts, standing = look_at(session, host)
+    facts, cluster = look_at(session, host)
     refuse_without_consul(session.fleet)
-    findings = lost_quorum.findings(facts, standing, host)
+    findings = lost_quorum.findings(facts, cluster, host)
     refuse(refusals(findings))
-    plan = lost_quorum.plan(facts, standing, host)
+    plan = lost_quorum.plan(facts, cluster, host)
     ask_through(session, host)
-    after = tuple(name for name in session.fleet.names if standing.of(name))
-    return Planned(findings, plan, change.inventory_needs(wanted, after), standing, after)
+    after = tuple(name for name in session.fleet.names if cluster.of(name))
+    return Planned(findings, plan, change.inventory_needs(wanted, after), cluster, after)
 
 
 def carry_out(
     session: Session, planned: Planned, keep: Callable[[Backup], Path] | None = None
 ) -> tuple[Done, StoreState]:
-    """``keep`` saves a backup of the store before anything changes, and returns its path."""
-    kept = None
-    if keep is not None:
-        session.progress("", "backing up the store")
-        kept = keep(backup_save.save(session))
-        session.progress("", f"the backup is in {kept}")
-    try:
-        done = apply(planned.plan, changes.world(session))
-    except OverweaveError as e:
-        if kept is not None:
-            e.also.append(f"to get back the store as it was: `fab store-restore {kept}`")
-        raise
-    return done, store_look.status(session)
+    done, _ = backup_save.apply_after_backup(session, planned.plan, keep)
+    return done, status.status(session)
 
 
-def check_host(fleet: Fleet, host: str) -> None:
-    """Raises `UsageError` unless the host is one of the fleet's."""
-    if host not in fleet.names:
-        raise UsageError(
-            f"{host} is not one of the hosts given", hint=f"the hosts given are {', '.join(fleet.names)}"
-        )
-
-
-def dead_server(facts: FleetFacts, standing: Standing, names: Collection[str]) -> Server | None:
+def dead_server(facts: FleetFacts, cluster: StoreCluster, names: Collection[str]) -> Server | None:
     """The server of a dead host, found by any of its names and addresses.
 
     None if raft no longer counts it, and only lists on the hosts still name it: autopilot removes a failed
     server by itself. Raises `Refused` if the server is alive, or unknown.
     """
-    for server in standing.servers:
+    for server in cluster.servers:
         if server.host or not {server.name, server.ip} & {*names}:
             continue
         if server.alive:
@@ -267,12 +238,11 @@ def dead_server(facts: FleetFacts, standing: Standing, names: Collection[str]) -
                 hint="leave out --dead to let it leave properly, or stop it first",
             )
         return server
-    listed = {a for host in facts.hosts.values() for a in servers_known_to(host)}
-    listed -= {str(a.ip) for host in facts.hosts.values() for i in host.interfaces.all for a in i.addresses}
-    dead = {member.address for member in standing.members if member.name in names and not member.alive}
+    listed = all_known_servers(facts) - facts.ipv4_addresses
+    dead = {member.address for member in cluster.members if member.name in names and not member.alive}
     if listed & {*names, *dead}:
         return None
-    others = [server.label for server in standing.servers if not server.host]
+    others = [server.label for server in cluster.servers if not server.host]
     raise Refused(
         f"the store knows no dead server called {' or '.join(sorted(names))}",
         hint=f"servers on other hosts: {', '.join([*others, *sorted(listed)]) or 'none'}; name one by its "

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from overweave.backends.cluster_store.agent_steps import unused_images
 from overweave.backends.cluster_store.store_status import in_state
 from overweave.core.findings import Finding, error, warning
 from overweave.core.image_names import listed_name
 from overweave.core.model import Fleet
 from overweave.core.store_versions import of_tag
-from overweave.overlay.addresses import addresses
 from overweave.remote.consul_version import forbidden
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import (
     AwaitAgent,
@@ -24,23 +23,22 @@ from overweave.remote.steps import (
     Step,
     make_plan,
 )
-from overweave.remote.stores import consul
 
-from .consul import FEWEST, FILES, gate, led, marked, store_steps, topology
-from .health import Standing, counted
+from .consul import DEPLOY_FIRST, FEWEST, FILES, gate, gated, led, marked, store_steps, topology
+from .health import StoreCluster, counted
 
 
-def findings(facts: FleetFacts, standing: Standing, image: str) -> list[Finding]:
+def findings(facts: FleetFacts, cluster: StoreCluster, image: str) -> list[Finding]:
     """Errors prevent the upgrade."""
     if not facts.fleet.store.in_engine:
         return [_runs_as_service()]
-    if blocked := [*topology(facts), *led(standing)]:
+    if blocked := [*topology(facts), *led(cluster)]:
         return blocked
-    unwell = [*_unhealthy(standing), *_stopped_engines(facts)]
+    unwell = [*_unhealthy(cluster), *_stopped_engines(facts)]
     return unwell or [
-        *_only_two(standing),
-        *_undeployed_changes(facts, standing),
-        *_check_tag(standing, image),
+        *_only_two(cluster),
+        *_undeployed_changes(facts, cluster),
+        *_check_tag(cluster, image),
     ]
 
 
@@ -54,42 +52,37 @@ def _runs_as_service() -> Finding:
     )
 
 
-def plan(facts: FleetFacts, standing: Standing, image: str) -> Plan:
+def plan(facts: FleetFacts, cluster: StoreCluster, image: str) -> Plan:
     """Servers first, the leader last. Each server catches up with the leader before the next one stops. The
     agents on the other hosts follow together. No engine restarts."""
     old = facts.fleet.store
-    servers = [server.host for server in standing.servers]
+    servers = [server.host for server in cluster.servers]
     fleet = marked(replace(facts.fleet, store=replace(old, image=image)), servers)
     facts = facts.with_fleet(fleet)
-    advertise, _ = addresses(facts)
     steps = store_steps(facts)
     todo = [name for name in fleet.names if any(not isinstance(s, ProvideImage) for s in steps[name])]
     cleanup = Stage("old image", tuple(_old_images(facts, old.image, image)))
     if not todo:
         return make_plan(cleanup)
     # A leader that stops costs an election. With the leader last, there is only one.
-    turns = sorted((name for name in todo if name in servers), key=lambda name: name == standing.leading)
+    turns = sorted((name for name in todo if name in servers), key=lambda name: name == cluster.leading)
     clients = [name for name in todo if name not in servers]
     stages = []
     for name in turns:
         others = tuple(n for n in servers if n != name)
         wait = AwaitAgent(name, "this server must catch up before the next one stops", others, votes=True)
-        stages += [
-            Stage(f"server {name}", (*_without_images(steps[name]), wait), guarded=True),
-            gate((name,), advertise, f"gate of {name}"),
-        ]
+        stages += gated(facts, name, *_without_images(steps[name]), wait)
     runs: list[Step] = []
     for name in clients:
         runs += [*_without_images(steps[name]), AwaitAgent(name, "its engine needs an agent", tuple(servers))]
-    after = (gate(clients, advertise, "gate of agents"),) if clients else ()
     images = [s for host_steps in steps.values() for s in host_steps if isinstance(s, ProvideImage)]
-    check = CheckVersion(todo[0], "Consul can't skip many versions", image, standing.versions)
+    check = CheckVersion(todo[0], "Consul can't skip many versions", image, cluster.versions)
     return make_plan(
         Stage("images", tuple(images), guarded=True),
         Stage("version", (check,)),
         *stages,
         Stage("agents", tuple(runs), guarded=True),
-        *after,
+        gate(facts, clients, "gate of agents"),
         cleanup,
     )
 
@@ -101,24 +94,17 @@ def _without_images(steps: Sequence[Step]) -> list[Step]:
 def _old_images(facts: FleetFacts, old: str, image: str) -> Iterator[Step]:
     """Removes the images that a deployment brought: `fab destroy-overlay` knows only the last one."""
     for name, host in facts.hosts.items():
-        if not isinstance(host.engine, Engine) or host.before is None:
-            continue
-        container = host.engine.container(consul.CONTAINER)
-        ours = dict.fromkeys(listed_name(i) for i in (old, container.image if container else old))
-        used = {listed_name(c.image) for c in host.engine.containers if c.name != consul.CONTAINER}
-        for old_image in ours:
-            if old_image in host.engine.images and old_image not in host.before.images | used | {
-                listed_name(image)
-            }:
+        for old_image in unused_images(host, old):
+            if old_image != listed_name(image):
                 yield RemoveImage(name, "no container uses it any more", old_image)
 
 
-def _unhealthy(standing: Standing) -> Iterator[Finding]:
-    for server in standing.servers:
+def _unhealthy(cluster: StoreCluster) -> Iterator[Finding]:
+    for server in cluster.servers:
         if not server.alive:
             yield error(
                 "upgrade.dead",
-                f"server {server.label} is not alive: {counted(standing.voters)}",
+                f"server {server.label} is not alive: {counted(cluster.voters)}",
                 matters="each server stops once, and the others must have a quorum meanwhile",
                 fix="bring it back, or `fab store-replace-server`",
             )
@@ -135,7 +121,7 @@ def _unhealthy(standing: Standing) -> Iterator[Finding]:
                 matters="it would keep the old image",
                 fix="name its host, too",
             )
-    for member in standing.members:
+    for member in cluster.members:
         if not member.server and member.state not in ("alive", "left"):
             yield error(
                 "upgrade.agent",
@@ -145,8 +131,8 @@ def _unhealthy(standing: Standing) -> Iterator[Finding]:
             )
 
 
-def _only_two(standing: Standing) -> Iterator[Finding]:
-    if len(standing.voters) == FEWEST:
+def _only_two(cluster: StoreCluster) -> Iterator[Finding]:
+    if len(cluster.voters) == FEWEST:
         yield warning(
             "upgrade.few",
             f"the store has {FEWEST} servers",
@@ -158,7 +144,7 @@ def _only_two(standing: Standing) -> Iterator[Finding]:
 
 def _stopped_engines(facts: FleetFacts) -> Iterator[Finding]:
     for name, host in facts.hosts.items():
-        if not isinstance(host.engine, Engine) or not host.engine.running:
+        if not host.running:
             yield error(
                 "upgrade.engine",
                 "the engine is not running",
@@ -168,8 +154,8 @@ def _stopped_engines(facts: FleetFacts) -> Iterator[Finding]:
             )
 
 
-def _undeployed_changes(facts: FleetFacts, standing: Standing) -> Iterator[Finding]:
-    fleet = marked(facts.fleet, [server.host for server in standing.servers])
+def _undeployed_changes(facts: FleetFacts, cluster: StoreCluster) -> Iterator[Finding]:
+    fleet = marked(facts.fleet, [server.host for server in cluster.servers])
     for name, steps in store_steps(facts.with_fleet(fleet)).items():
         if any(isinstance(step, FILES) for step in steps):
             yield error(
@@ -177,13 +163,13 @@ def _undeployed_changes(facts: FleetFacts, standing: Standing) -> Iterator[Findi
                 "the store's settings on this host differ from the inventory",
                 host=name,
                 matters="if two things change at once, nobody can tell which one broke the store",
-                fix="run `fab deploy-overlay` first",
+                fix=DEPLOY_FIRST,
             )
 
 
-def _check_tag(standing: Standing, image: str) -> Iterator[Finding]:
+def _check_tag(cluster: StoreCluster, image: str) -> Iterator[Finding]:
     """Judges the version by the image's tag before anything is uploaded; the image itself is asked later."""
-    if (version := of_tag(image)) and (why := forbidden(standing.versions, version)):
+    if (version := of_tag(image)) and (why := forbidden(cluster.versions, version)):
         yield error("upgrade.version", why.message, fix=why.hint)
 
 

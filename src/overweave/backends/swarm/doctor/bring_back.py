@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from overweave.backends.swarm.managers import running_engine
 from overweave.backends.swarm.rejoin import as_left, rejoin
 from overweave.backends.swarm.strays import Kind, Stray, recorded_seats, strays
 from overweave.core.findings import Outage
@@ -54,8 +53,7 @@ def _plan(session: Session, facts: FleetFacts, stray: Stray) -> Plan:
 
 
 def _note(session: Session, facts: FleetFacts, stray: Stray) -> Rejoin:
-    name, engine = stray.host, running_engine(facts, stray.host)
-    assert engine is not None
+    name, engine = stray.host, facts.engines[stray.host]
     assert facts.swarm is not None
     if stray.kind is Kind.UNDER_WAY:
         return read_note(session.hosts[name])

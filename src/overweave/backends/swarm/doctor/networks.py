@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import replace
 from ipaddress import IPv4Network
 
 from overweave.backends.swarm.ingress import SECONDS, current, left_over
-from overweave.core.findings import error, warning
+from overweave.core.findings import error
 from overweave.core.parallel import each
-from overweave.overlay.doctor.endpoints import FULL
+from overweave.overlay.doctor.endpoints import filling
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
 from overweave.overlay.restarts import restart
 from overweave.overlay.session import Session
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.parsing import ipv4
 from overweave.remote.facts.swarm import addresses as swarm_addresses
@@ -47,16 +47,14 @@ RESERVED = 3
 """No container gets these addresses of a subnet: its first, its last and the gateway's."""
 
 
-def addresses(live: Live, places: Places) -> list[Fault]:
+def addresses(live: Live, places: Places) -> Iterator[Fault]:
     """Each node with a container on a network takes one more address for its load balancer, and so does each
     service. On the ingress network, every node takes one."""
     swarm, records = live.facts.swarm, live.records
     if swarm is None or records is None:
-        return []
-    engines = (host.engine for host in live.facts.hosts.values() if isinstance(host.engine, Engine))
-    overlays = {n.id: n for engine in engines for n in engine.networks if n.driver == "overlay"}
+        return
+    overlays = {n.id: n for host in live.facts.hosts.values() for n in host.networks if n.driver == "overlay"}
     balancers = Counter(endpoint.network for endpoint in records.endpoints)
-    faults = []
     for network in overlays.values():
         subnets = [IPv4Network(subnet, strict=False) for subnet in network.subnets if ":" not in subnet]
         assigned = live.assigned.get(network.id, Assigned())
@@ -65,18 +63,7 @@ def addresses(live: Live, places: Places) -> list[Fault]:
         used = sum(1 for address in taken if ipv4(address)) + nodes + RESERVED * len(subnets)
         # When one subnet is full, the swarm goes on with the next.
         size = sum(subnet.num_addresses for subnet in subnets)
-        if size and used > FULL * size:
-            faults.append(_filling(f"{', '.join(map(str, subnets))} ({network.name})", used, size))
-    return faults
-
-
-def _filling(where: str, used: int, size: int) -> Fault:
-    full = used >= size
-    seen = f"{'all' if full else f'{used} of'} {size} addresses of {where} are in use"
-    matters = "no more container can join" if full else "a container that finds none does not start"
-    fix = "remove containers that nobody needs, or recreate the network with a larger subnet"
-    make = error if full else warning
-    return Fault(make("addresses.use", seen, matters=f"{matters} (moby#43052)", fix=fix))
+        yield from filling(f"{', '.join(map(str, subnets))} ({network.name})", used, size)
 
 
 def ingress(live: Live, places: Places) -> list[Fault]:

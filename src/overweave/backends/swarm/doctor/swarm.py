@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
 
-from overweave.backends.swarm import managers as lock
 from overweave.backends.swarm.endpoints import manager_ports
+from overweave.backends.swarm.managers import locked_managers, plan_unlock
 from overweave.backends.swarm.nodes import drained, foreign_nodes
 from overweave.backends.swarm.preflight.swarm_nodes import CLOSED
 from overweave.backends.swarm.preflight.swarm_nodes import closed as nodes_closed
@@ -16,15 +17,15 @@ from overweave.core.findings import error, note, warning
 from overweave.core.printable import one_line
 from overweave.overlay.anchor import existing_anchors
 from overweave.overlay.dead_engine import last_words
+from overweave.overlay.doctor.engines import DEPLOY
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
 from overweave.overlay.restarts import restart
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.swarm.nodes import LOCKED, REACHABLE
 
 LOCKED_MATTERS = "it takes no part in the swarm, and no container on the swarm's networks starts there"
-MATTERS = "containers that start while it is split are dead to each other"
+MATTERS = "containers that start while it is split can't reach each other"
 SECONDS = 10.0
 """For how many seconds a node may be away: an engine that starts finds its managers in that time."""
 CHECK_OF = {
@@ -51,44 +52,34 @@ REPAIRS = {
 """Why it matters, and what to do."""
 
 
-def locked(live: Live, places: Places) -> list[Fault]:
+def locked(live: Live, places: Places) -> Iterator[Fault]:
     """Managers that wait for the swarm's unlock key. Any manager that is not locked knows it."""
-    faults = []
-    for host in lock.locked_managers(live.facts):
-        seen = "its manager is locked: it has waited for the swarm's unlock key since its engine started"
+    seen = "its manager is locked: it has waited for the swarm's unlock key since its engine started"
+    for host in locked_managers(live.facts):
         try:
-            steps = lock.plan_unlock(live.facts).steps
+            steps = tuple(step for step in plan_unlock(live.facts).steps if step.host == host)
+            fix = "`fab repair` unlocks it with the key that another manager knows"
         except Refused as e:
-            fault = error("swarm.locked", seen, matters=LOCKED_MATTERS, fix=e.hint, host=host)
-            faults.append(Fault(fault))
-            continue
-        remedy = tuple(step for step in steps if step.host == host)
-        fix = "`fab repair` unlocks it with the key that another manager knows"
-        faults.append(Fault(error("swarm.locked", seen, matters=LOCKED_MATTERS, fix=fix, host=host), remedy))
-    return faults
+            steps, fix = (), e.hint
+        yield Fault(error("swarm.locked", seen, matters=LOCKED_MATTERS, fix=fix, host=host), steps)
 
 
-def managers(live: Live, places: Places) -> list[Fault]:
+def managers(live: Live, places: Places) -> Iterator[Fault]:
     swarm = live.facts.swarm
-    waiting = lock.locked_managers(live.facts)
+    waiting = locked_managers(live.facts)
     if swarm is None or not swarm.leader:
         seen = "the swarm has no leader" if swarm else "no manager of the swarm answers"
         matters = "no container can join its networks or leave them; what runs goes on"
-        engines = [
-            e for host_facts in live.facts.hosts.values() if isinstance(e := host_facts.engine, Engine)
-        ]
-        begun = any(engine.swarm or not engine.running for engine in engines)
-        fix = (
-            "unlock its managers"
-            if waiting
-            else "start the managers that are down; if most of them are lost for good, `fab "
-            "runbook.recover-lost-swarm --from HOST` goes on with one that is left"
-            if begun
-            else "`fab deploy-overlay` begins a swarm: no engine is in one"
-        )
+        if waiting:
+            fix = "unlock its managers"
+        elif any(engine.swarm or not engine.running for engine in live.facts.engines.values()):
+            fix = "start the managers that are down; if most of them are lost for good, `fab "
+            fix += "runbook.recover-lost-swarm --from HOST` goes on with one that is left"
+        else:
+            fix = "`fab deploy-overlay` initializes a swarm: no engine is in one"
         finding = error("swarm.leader", seen, matters=matters, fix=fix).about(live.fleet.managers)
-        return [Fault(finding, moment=SECONDS)]
-    faults = []
+        yield Fault(finding, moment=SECONDS)
+        return
     voting = [node for node in swarm.nodes.values() if node.manager]
     explained = {live.facts.node_id(host) for host in waiting}
     explained |= {live.facts.node_id(name) for name, host in live.facts.hosts.items() if last_words(host)}
@@ -101,43 +92,34 @@ def managers(live: Live, places: Places) -> list[Fault]:
                 f"`docker node demote {swarm.called(node)}` if it is gone for good"
             )
             host = next((name for name in live.facts.hosts if live.facts.node_id(name) == node.id), node.name)
-            faults.append(Fault(error("swarm.manager", seen, fix=fix).about([host]), moment=SECONDS))
+            yield Fault(error("swarm.manager", seen, fix=fix).about([host]), moment=SECONDS)
     if len(voting) % 2 == 0:
         seen = f"the swarm has {len(voting)} managers"
         matters = (
             f"they tolerate no more failures than {len(voting) - 1}, and there is one more that can fail"
         )
-        faults.append(
-            Fault(
-                warning(
-                    "swarm.managers", seen, matters=matters, fix="set an odd number with `swarm: managers:`"
-                )
-            )
-        )
-    return faults
+        fix = "set an odd number with `swarm: managers:`"
+        yield Fault(warning("swarm.managers", seen, matters=matters, fix=fix))
 
 
-def nodes(live: Live, places: Places) -> list[Fault]:
+def nodes(live: Live, places: Places) -> Iterator[Fault]:
     swarm = live.facts.swarm
     if swarm is None:
-        return []
-    faults, explained = [], {stray.host: stray for stray in strays(live.facts)}
+        return
+    explained = {stray.host: stray for stray in strays(live.facts)}
     ours = {record.id for stray in explained.values() for record in stray.records}
     port = _ports(live)
     for host, host_facts in live.facts.hosts.items():
         if host in explained:
             continue
-        engine = host_facts.engine
-        if not isinstance(engine, Engine) or not engine.running or engine.member.state == LOCKED:
+        if not host_facts.running or host_facts.member.state == LOCKED:
             own = live.facts.node_id(host)
             named = {node.id for node in swarm.nodes.values() if node.name == host_facts.identity.hostname}
             ours |= {own} if own else named
             continue
-        node = swarm.nodes.get(engine.member.node)
+        node = swarm.nodes.get(host_facts.member.node)
         if node is None:
-            seen = "the engine is not a node of the swarm"
-            fix = "`fab deploy-overlay` fixes this"
-            faults.append(Fault(error("swarm.node", seen, fix=fix, host=host)))
+            yield Fault(error("swarm.node", "the engine is not a node of the swarm", fix=DEPLOY, host=host))
             continue
         ours.add(node.id)
         if node.state != "ready":
@@ -147,50 +129,42 @@ def nodes(live: Live, places: Places) -> list[Fault]:
             fault = error("swarm.node", seen, matters=matters, fix=fix, host=host)
             # One manager is enough for a node.
             fault = fault.about(live.fleet.managers if len(live.fleet.managers) == 1 else ())
-            faults.append(Fault(fault, moment=SECONDS))
+            yield Fault(fault, moment=SECONDS)
     for node in swarm.nodes.values():
         if node.id not in ours and node.state != "ready" and not node.manager:
             seen = f"node {node.name} ({node.address}), which is none of these hosts, is {node.state}"
             fix = f"`docker node rm {node.id[:12]}` if it is gone for good"
-            faults.append(Fault(note("swarm.others", seen, fix=fix)))
+            yield Fault(note("swarm.others", seen, fix=fix))
     for node in foreign_nodes(live.facts):
         if node.id not in ours and node.ready:
             fix = f"add it to the inventory, or to -H; `fab remove-host {node.address}` takes it out"
             seen, matters = describe_unlisted(node), "nothing checks or proves it"
-            faults.append(Fault(warning("nodes.strangers", seen, matters=matters, fix=fix)))
-    return faults
+            yield Fault(warning("nodes.strangers", seen, matters=matters, fix=fix))
 
 
-def strayed(live: Live, places: Places) -> list[Fault]:
+def strayed(live: Live, places: Places) -> Iterator[Fault]:
     """Hosts that have lost their node, or have two. Preflight's checks report the other kinds."""
-    faults = []
     for stray in strays(live.facts):
         if stray.kind in REPAIRS:
             matters, fix = REPAIRS[stray.kind]
             fault = error(CHECK_OF[stray.kind], stray.seen, matters=matters, fix=fix, host=stray.host)
-            faults.append(Fault(fault, moment=SECONDS) if stray.kind is Kind.CUT_OFF else Fault(fault))
-    return faults
+            yield Fault(fault, moment=SECONDS) if stray.kind is Kind.CUT_OFF else Fault(fault)
 
 
-def closed(live: Live, places: Places) -> list[Fault]:
+def closed(live: Live, places: Places) -> Iterator[Fault]:
     """Drained and paused nodes. They refuse even `docker run`, because its container is a task of the swarm,
     too. That is only a warning where a deployment has left the node out."""
     out = {n for n in drained(live.facts) if not existing_anchors(live.fleet, live.facts.hosts[n].engine)}
-    return [
-        Fault(
-            (warning if host in out else error)(
-                "swarm.availability", seen, matters=CLOSED, fix=fix, host=host
-            )
-        )
-        for host, (seen, fix) in nodes_closed(live.facts, live.fleet.names).items()
-    ]
+    for host, (seen, fix) in nodes_closed(live.facts, live.fleet.names).items():
+        make = warning if host in out else error
+        yield Fault(make("swarm.availability", seen, matters=CLOSED, fix=fix, host=host))
 
 
 def certificates(live: Live, places: Places) -> list[Fault]:
     """Nodes' certificates that have expired, or that their engine should have renewed by now."""
     faults, port = [], _ports(live)
     for host, host_facts in live.facts.hosts.items():
-        engine, certificate = host_facts.engine, host_facts.node_certificate
+        certificate = host_facts.node_certificate
         if certificate is None or not certificate.late:
             continue
         day = f"{certificate.ends:%Y-%m-%d}"
@@ -203,12 +177,11 @@ def certificates(live: Live, places: Places) -> list[Fault]:
             )
             faults.append(Fault(error("swarm.certificate", seen, matters=matters, fix=fix, host=host)))
             continue
-        runs = isinstance(engine, Engine) and engine.running
         seen = f"its certificate as a node of the swarm expires on {day}, and its engine has not renewed it"
         fix = (
             f"does it reach TCP {port} of the managers, and does the swarm have a leader? `fab "
             "rotate-certificates` renews all of them"
-            if runs
+            if host_facts.running
             else "start it before that day: `systemctl start docker`"
         )
         matters = "from then on its engine can't be in the swarm (moby#42660)"
@@ -219,10 +192,10 @@ def certificates(live: Live, places: Places) -> list[Fault]:
 def gossip(live: Live, places: Places) -> list[Fault]:
     """Each network of a swarm has its own gossip, between the engines that have containers on it."""
     faults, displaced = [], {}
-    for network in live.records.networks.values() if live.records else ():
+    for network in live.networks.values():
         # Engines gossip at the address that they joined with, which may not be the one that takes VXLAN.
         hosts = {place.host for place in places.on(network.id) if place.vtep}
-        joined_at = {host: _joined_at(live, host) for host in live.hosts if host in hosts}
+        joined_at = {host: live.facts.hosts[host].member.address for host in live.hosts if host in hosts}
         for host, at in joined_at.items():
             if (peers := live.hosts[host].peers.get(network.id)) and at not in peers:
                 displaced[host] = _displaced(live, host)
@@ -253,11 +226,6 @@ def _displaced(live: Live, host: str) -> Fault:
     seen = "the gossip has dropped this engine, as it does when a clone comes with its address"
     finding = error("swarm.gossip", seen, matters=MATTERS, fix="`fab repair` restarts the engine", host=host)
     return Fault(finding, (restart(host, seen, live.facts.hosts[host].engine, same=True),), SECONDS)
-
-
-def _joined_at(live: Live, host: str) -> str:
-    engine = live.facts.hosts[host].engine
-    return engine.member.address if isinstance(engine, Engine) else ""
 
 
 def _ports(live: Live) -> str:

@@ -20,7 +20,7 @@ from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.known import Known
-from overweave.remote.facts.swarm.nodes import ERROR, LOCKED, Member
+from overweave.remote.facts.swarm.nodes import ERROR, LOCKED
 
 ATTACHABLE = (1, 13)
 WITH_POOL, WITH_PORT = (18, 9), (19, 3)
@@ -37,54 +37,31 @@ def engine_support(facts: FleetFacts) -> list[Finding]:
     return [finding for name in facts.fleet.names for finding in _engine_support(facts.hosts[name])]
 
 
-def _engine_support(host: HostFacts) -> list[Finding]:
-    engine, unit = host.engine, host.unit
+def _engine_support(host: HostFacts) -> Iterator[Finding]:
+    engine, unit, name = host.engine, host.unit, host.name
     if isinstance(engine, Absent) or isinstance(unit, Absent):
-        return missing(host)
-    if version(engine.version) < ATTACHABLE:
-        return [
-            error(
-                "engine.version",
-                f"Docker {engine.version} has no swarm networks that containers can join",
-                matters="attachable networks came with 1.13",
-                host=host.name,
-                fix="upgrade the engine, or use a cluster store: `backend: consul`",
-            )
-        ]
-    if unit.will_use_store:
-        return [
-            error(
-                "swarm.cluster-store",
-                "the engine uses a cluster store, which forbids swarm mode",
-                host=host.name,
-                fix="if nobody needs that overlay any more, run `fab destroy-overlay` first",
-            )
-        ]
-    return [
-        error(
-            f"swarm.{setting.key}",
-            f"{setting.seen}, which forbids swarm mode",
-            matters="the engine does not start again" if engine.swarm or not engine.running else "",
-            host=host.name,
-            fix=setting.turning_off(host),
-        )
-        for setting in forbidding_swarm(host)
-    ]
+        yield from missing(host)
+    elif version(engine.version) < ATTACHABLE:
+        seen = f"Docker {engine.version} has no swarm networks that containers can join"
+        fix = "upgrade the engine, or use a cluster store: `backend: consul`"
+        yield error("engine.version", seen, matters="attachable networks came with 1.13", fix=fix, host=name)
+    elif unit.will_use_store:
+        seen = "the engine uses a cluster store, which forbids swarm mode"
+        fix = "if nobody needs that overlay any more, run `fab destroy-overlay` first"
+        yield error("swarm.cluster-store", seen, fix=fix, host=name)
+    else:
+        matters = "the engine does not start again" if engine.swarm or not engine.running else ""
+        for setting in forbidding_swarm(host):
+            seen, fix = f"{setting.seen}, which forbids swarm mode", setting.turning_off(host)
+            yield error(f"swarm.{setting.key}", seen, matters=matters, fix=fix, host=name)
 
 
-def new_settings(facts: FleetFacts) -> list[Finding]:
+def new_settings(facts: FleetFacts) -> Iterator[Finding]:
     """Settings of the swarm that old engines ignore without an error."""
-    swarm = facts.fleet.swarm
-    is_new = not any(host.engine.swarm for host in facts.hosts.values() if isinstance(host.engine, Engine))
-    return [
-        finding
-        for name in facts.fleet.names
-        for finding in ignored_settings(
-            facts.hosts[name],
-            port=vxlan_port(facts),
-            pool=is_new and name in facts.fleet.managers and swarm.pool is not None,
-        )
-    ]
+    fleet, port = facts.fleet, vxlan_port(facts)
+    gets_pool = fleet.swarm.pool is not None and not any(host.member.there for host in facts.hosts.values())
+    for name in fleet.names:
+        yield from ignored_settings(facts.hosts[name], port=port, pool=gets_pool and name in fleet.managers)
 
 
 def ignored_settings(host: HostFacts, *, port: int, pool: bool) -> Iterator[Finding]:
@@ -110,100 +87,62 @@ def ignored_settings(host: HostFacts, *, port: int, pool: bool) -> Iterator[Find
         )
 
 
-def network_name(facts: FleetFacts) -> list[Finding]:
+def network_name(facts: FleetFacts) -> Iterator[Finding]:
     name = facts.fleet.network.name
-    if fits_swarm(name):
-        return []
-    return [
-        error(
-            "swarm.network-name",
-            f"a swarm can't have a network called {name}",
-            matters=SWARM_NAMES,
-            fix="choose another name with --network",
-        )
-    ]
+    if not fits_swarm(name):
+        seen, fix = f"a swarm can't have a network called {name}", "choose another name with --network"
+        yield error("swarm.network-name", seen, matters=SWARM_NAMES, fix=fix)
 
 
-def _fix_of_state(member: Member, host: HostFacts) -> str:
+def _inactive(host: HostFacts) -> Finding:
+    member = host.member
+    seen = f"the engine is in a swarm that is {one_line(member.state, 40)}"
+    seen += f": {one_line(member.error, 200)}" if member.error and member.state != LOCKED else ""
+    fix = FIXES.get(member.state) or f"fix that; or, {how_to_leave(host)}"
     # An engine that has started its node again forgets the reason, but not the state (measured with 20.10.5).
     if member.state == ERROR and not member.error:
-        return (
-            "its node has failed before, and the engine says so until it restarts: `systemctl restart "
-            "docker` there, which stops its containers"
-        )
-    return FIXES.get(member.state) or f"fix that; or, {how_to_leave(host)}"
+        fix = "its node has failed before, and the engine says so until it restarts: `systemctl restart "
+        fix += "docker` there, which stops its containers"
+    return error("swarm.state", seen, fix=fix, host=host.name)
 
 
-def membership(facts: FleetFacts) -> list[Finding]:
+def membership(facts: FleetFacts) -> Iterator[Finding]:
     """Hosts that are in a swarm have to be in the same one, and a manager has to be there to let others
     in."""
-    asked = {n: e for n in facts.fleet.names if isinstance(e := facts.hosts[n].engine, Engine)}
-    peers = {name: engine.member for name, engine in asked.items() if engine.member.there}
-    inactive = [
-        error(
-            "swarm.state",
-            f"the engine is in a swarm that is {one_line(member.state, 40)}"
-            + (f": {one_line(member.error, 200)}" if member.error and member.state != LOCKED else ""),
-            host=name,
-            fix=_fix_of_state(member, facts.hosts[name]),
+    peers = [facts.hosts[name] for name in facts.fleet.names if facts.hosts[name].member.there]
+    if inactive := [host for host in peers if not host.member.active]:
+        yield from map(_inactive, inactive)
+    elif facts.led_swarm:
+        for host in peers:
+            if host.member.node not in facts.nodes:
+                seen = "the engine is in a different swarm than the other hosts"
+                yield error("swarm.other", seen, fix=how_to_leave(host), host=host.name)
+    # An engine that is down may be a manager, and starts first.
+    elif peers and all(engine.running for engine in facts.engines.values()):
+        names = ", ".join(host.name for host in peers)
+        managers = ", ".join(sorted({remote for host in peers for remote in host.member.remotes}))
+        seen = (
+            f"no host can join the swarm of {names}: none of the hosts given is a manager that has a leader"
         )
-        for name, member in peers.items()
-        if not member.active
-    ]
-    if inactive or not peers:
-        return inactive
-    swarm = facts.swarm
-    if swarm is None or not swarm.leader:
-        if not all(engine.running for engine in asked.values()):
-            return []  # what is down may be its managers: it starts first
-        names = ", ".join(peers)
-        managers = sorted({remote for member in peers.values() for remote in member.remotes})
-        return [
-            error(
-                "swarm.leader",
-                f"no host can join the swarm of {names}: none of the hosts given is a manager that has a "
-                "leader",
-                fix=f"name its managers, too: {', '.join(managers)}"
-                if managers
-                else "see `docker info` there",
-            )
-        ]
-    return [
-        error(
-            "swarm.other",
-            "the engine is in a different swarm than the other hosts",
-            host=name,
-            fix=how_to_leave(facts.hosts[name]),
-        )
-        for name, member in peers.items()
-        if member.node not in swarm.nodes
-    ]
+        fix = f"name its managers, too: {managers}" if managers else "see `docker info` there"
+        yield error("swarm.leader", seen, fix=fix)
 
 
-def pools(facts: FleetFacts) -> list[Finding]:
+def pools(facts: FleetFacts) -> Iterator[Finding]:
     """Whether new networks of a swarm would cover something that a host reaches."""
-    engines = [host.engine for host in facts.hosts.values() if isinstance(host.engine, Engine)]
-    if any(engine.member.there for engine in engines):
-        return [
-            note(
+    if any(host.member.there for host in facts.hosts.values()):
+        for used, covered in covered_by_pools(facts):
+            yield note(
                 "covered.by-the-pool",
-                f"the swarm takes new subnets from {pool}, and {covered.why}",
+                f"the swarm takes new subnets from {used}, and {covered.why}",
                 matters="containers of a network that gets that range would not reach it",
                 fix="create networks with `--subnet`; `fab apply-networks` chooses free ones",
             )
-            for pool, covered in covered_by_pools(facts)
-        ]
-    if pool := facts.fleet.swarm.pool:
-        return [_given_pool(pool, covered) for _, covered in covered_by(facts, [pool])]
-    if not engines_pool_is_taken(facts) or free_swarm_pool(facts):
-        return []
-    return [
-        error(
-            "covered.no-pool",
-            "no private range is free for the swarm's own networks",
-            fix=f"name a range that no host needs in the inventory: `swarm: {{pool: {FIRST_OF_POOL}}}`",
-        )
-    ]
+    elif pool := facts.fleet.swarm.pool:
+        yield from (_given_pool(pool, covered) for _, covered in covered_by(facts, [pool]))
+    elif engines_pool_is_taken(facts) and not free_swarm_pool(facts):
+        fix = f"name a range that no host needs in the inventory: `swarm: {{pool: {FIRST_OF_POOL}}}`"
+        yield error("covered.no-pool", "no private range is free for the swarm's own networks", fix=fix)
 
 
 def _given_pool(pool: IPv4Network, covered: Known) -> Finding:

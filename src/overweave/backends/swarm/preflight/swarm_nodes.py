@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from ipaddress import ip_address, ip_interface
 
 from overweave.backends.swarm.nodes import drained
@@ -47,124 +47,92 @@ def closed(facts: FleetFacts, names: Collection[str]) -> dict[str, tuple[str, st
     return by_host
 
 
-def availability(facts: FleetFacts) -> list[Finding]:
+def availability(facts: FleetFacts) -> Iterator[Finding]:
     """An error if the deployment has to start a container there, which would wait for 20 s and fail."""
     shut = closed(facts, facts.fleet.names)
     if not shut or addresses(facts)[1]:
-        return []
-    networks = [
-        host.engine.network(facts.fleet.network.name)
-        for host in facts.hosts.values()
-        if isinstance(host.engine, Engine)
-    ]
+        return
+    networks = (host.network(facts.fleet.network.name) for host in facts.hosts.values())
     anew = any(network_differences(facts, network) for network in networks if network)
     steps = anchor.anchors(facts, gone=anew, anew=anew)
     starting = {step.host for step in steps if isinstance(step, RunContainer)}
     out = drained(facts)
-    return [
-        error("swarm.availability", seen, matters=CLOSED, fix=fix, host=name)
-        if name in starting
-        else warning(
-            "swarm.availability",
-            seen,
-            matters=f"{CLOSED}, and {LEFT_OUT if name in out else LATER}",
-            fix=fix,
-            host=name,
-        )
-        for name, (seen, fix) in shut.items()
-    ]
+    for name, (seen, fix) in shut.items():
+        make = error if name in starting else warning
+        matters = CLOSED if name in starting else f"{CLOSED}, and {LEFT_OUT if name in out else LATER}"
+        yield make("swarm.availability", seen, matters=matters, fix=fix, host=name)
 
 
-def refused(facts: FleetFacts, names: Collection[str]) -> list[Refused]:
+def refused(facts: FleetFacts, hosts: Collection[str]) -> list[Refused]:
     """A refusal for each host where a container of the swarm's network has to start, and can't."""
     return [
         Refused(f"{seen}: {CLOSED}", host=name, hint=fix)
-        for name, (seen, fix) in closed(facts, names).items()
+        for name, (seen, fix) in closed(facts, hosts).items()
     ]
 
 
-def known_by(facts: FleetFacts) -> list[Finding]:
+def known_by(facts: FleetFacts) -> Iterator[Finding]:
     """Hosts that their swarm knows by an address that leads nowhere: loopback, one that they used to have,
     that of the host of which they are a clone, or one of the wrong family."""
     if len(facts.fleet.hosts) < 2:
-        return []
-    findings, copies = [], clones(facts)
+        return
+    copies = clones(facts)
     for name in facts.fleet.names:
         host = facts.hosts[name]
         if name in copies:
             matters = "the managers hear only one of them at a time"
             fix = NEW_NODE if host.before else "`docker swarm leave --force` there"
-            findings.append(
-                error("swarm.clone", describe_clone(copies[name]), matters=matters, fix=fix, host=name)
-            )
-            continue
-        if host.rejoining:
-            seen, fix = (
-                INTERRUPTED,
-                f"`fab replace-address {name}` goes on with it",
-            )
-            findings.append(error("swarm.address", seen, fix=fix, host=name))
-            continue
-        if not isinstance(host.engine, Engine) or not host.engine.member.there:
-            continue
-        for address in dict.fromkeys((ip(host.engine.member.address), host.advertised)):
-            if address and ip_address(address).is_loopback:
-                findings.append(
-                    error(
-                        "swarm.address",
-                        f"its swarm was begun at {address}, where no other host reaches it",
-                        matters="none can join, and nothing changes that address (docker/for-linux#523)",
-                        fix=f"{ENDING} then `fab deploy-overlay` begins another",
-                        host=name,
-                    )
-                )
-            elif address and not _owns(host, address):
-                findings.append(
-                    error(
-                        "swarm.address",
-                        f"its swarm knows it by {address}, which is none of its addresses",
-                        matters="no container of another host reaches those on it (moby/moby#30455)",
-                        fix=_joining_anew(facts, name, address),
-                        host=name,
-                    )
-                )
-    return findings + _families(facts)
+            yield error("swarm.clone", describe_clone(copies[name]), matters=matters, fix=fix, host=name)
+        elif host.rejoining:
+            fix = f"`fab replace-address {name}` resumes it"
+            yield error("swarm.address", INTERRUPTED, fix=fix, host=name)
+        elif host.member.there:
+            yield from _unusable_addresses(facts, host)
+    yield from _families(facts)
 
 
-def _families(facts: FleetFacts) -> list[Finding]:
+def _unusable_addresses(facts: FleetFacts, host: HostFacts) -> Iterator[Finding]:
+    for address in filter(None, dict.fromkeys((ip(host.member.address), host.advertised))):
+        if ip_address(address).is_loopback:
+            seen = f"its swarm was initialized at {address}, where no other host reaches it"
+            matters = "none can join, and nothing changes that address (docker/for-linux#523)"
+            fix = f"{ENDING} then `fab deploy-overlay` initializes another"
+            yield error("swarm.address", seen, matters=matters, fix=fix, host=host.name)
+        elif not _owns(host, address):
+            seen = f"its swarm knows it by {address}, which is none of its addresses"
+            matters = "no container of another host reaches those on it (moby/moby#30455)"
+            fix = _joining_anew(facts, host.name, address)
+            yield error("swarm.address", seen, matters=matters, fix=fix, host=host.name)
+
+
+def _families(facts: FleetFacts) -> Iterator[Finding]:
     """Hosts whose containers reach no others because of the family of an address: a VXLAN device has FDB
     entries of one family only, and old engines make it for IPv4."""
     vteps = {name: a.address for name, a in addresses(facts)[0].items()}
     if not any(map(is_ipv6, vteps.values())):
-        return []
+        return
     nodes = [facts.hosts[name].advertised for name in vteps]
     over_ipv6 = is_ipv6(family_of_swarm([node for node in nodes if node] or vteps.values()))
     others = some(name for name, address in vteps.items() if is_ipv6(address) == over_ipv6)
     family = "IPv6" if over_ipv6 else "IPv4"
-    findings = []
     for name, address in vteps.items():
         engine = facts.hosts[name].engine
         if is_ipv6(address) != over_ipv6:
-            findings.append(
-                error(
-                    "swarm.family",
-                    f"its address for VXLAN is {address}, and the swarm knows {others} by {family}",
-                    matters="containers reach only hosts with addresses of the same family",
-                    fix=_changing_family(facts, name, address),
-                    host=name,
-                )
+            yield error(
+                "swarm.family",
+                f"its address for VXLAN is {address}, and the swarm knows {others} by {family}",
+                matters="containers reach only hosts with addresses of the same family",
+                fix=_changing_family(facts, name, address),
+                host=name,
             )
         elif over_ipv6 and isinstance(engine, Engine) and version(engine.version) < FIRST_OVER_IPV6:
-            findings.append(
-                error(
-                    "engine.ipv6",
-                    f"Docker {engine.version} sends no VXLAN over IPv6, and its address is {address}",
-                    matters="its containers reach no other host (moby/moby#41691)",
-                    fix="upgrade the engine to 25.0 or later, or use a swarm at IPv4 addresses",
-                    host=name,
-                )
+            yield error(
+                "engine.ipv6",
+                f"Docker {engine.version} sends no VXLAN over IPv6, and its address is {address}",
+                matters="its containers reach no other host (moby/moby#41691)",
+                fix="upgrade the engine to 25.0 or later, or use a swarm at IPv4 addresses",
+                host=name,
             )
-    return findings
 
 
 def _changing_family(facts: FleetFacts, name: str, address: str) -> str:
@@ -198,8 +166,11 @@ def _joining_anew(facts: FleetFacts, name: str, address: str) -> str:
     worker first, and if it is the only manager, nobody can make it one."""
     host = facts.hosts[name]
     replace = f"`fab replace-address {name}`"
-    manages = isinstance(host.engine, Engine) and host.engine.member.manager
-    if not manages or facts.manager(facts.hosts, besides=name) or host.interfaces.holding(address):
+    if (
+        not host.member.manager
+        or facts.manager(facts.hosts, besides=name)
+        or host.interfaces.holding(address)
+    ):
         return f"{replace} lets it leave and join again, with its containers"
     interface = next(
         (i for i in host.interfaces.all if (i.addresses or i.addresses6) and not i.is_dockers), None

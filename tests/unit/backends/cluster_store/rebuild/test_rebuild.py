@@ -76,10 +76,9 @@ def test_an_empty_store_gets_everything_in_an_order_that_shows_nothing_half_made
     assert why == []
     assert [stage.title for stage in plan.stages] == ["what is given out", "networks"]
     assert [str(step) for step in plan.steps] == [
-        "note in the store that VNI 256 can't be given out",
-        "note in the store that subnet 10.211.0.0/16 can't be given out",
-        "note in the store that 10.211.0.1, 10.211.0.2, 10.211.0.3 and 5 more of 10.211.0.0/16 can't be "
-        "given out",
+        "reserve VNI 256 in the store",
+        "reserve subnet 10.211.0.0/16 in the store",
+        "reserve 10.211.0.1, 10.211.0.2, 10.211.0.3 and 5 more of 10.211.0.0/16 in the store",
         f"write network overweave (id {SHORT}, 10.211.0.0/16 with VNI 256) and 7 endpoints: web on host1 "
         "(10.211.5.5), overweave-anchor-overweave-host1 on host1 (10.211.0.4), db on host2 (10.211.0.5) "
         "and 4 more",
@@ -244,7 +243,7 @@ def test_engines_that_were_not_asked_forbid_it():
     said = refused(facts=replace(facts, views={"host1": View(view.address, more)}))
     assert said == [
         "engines on other hosts take part in the overlay: 10.96.2.19\n"
-        "  -> name all hosts of the overlay, or addresses of their containers would be given out twice"
+        "  -> name all hosts of the overlay, or addresses of their containers would be assigned twice"
     ]
 
 

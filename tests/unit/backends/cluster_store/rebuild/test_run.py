@@ -1,4 +1,4 @@
-"""What `fab store-rebuild` does with its plans: shown, done, and looked at again."""
+"""What `fab store-rebuild` plans while no store answers."""
 
 from __future__ import annotations
 
@@ -7,79 +7,18 @@ from tests.golden.test_plans import deployed
 from tests.unit.backends.cluster_store.rebuild.test_rebuild import site
 from tests.unit.remote.facts.lost import hosts
 
-from overweave.backends.cluster_store.rebuild.run import ROUNDS, until_whole, with_store
-from overweave.core.errors import OverweaveError, Refused, UsageError
+from overweave.backends.cluster_store.rebuild.run import with_store
+from overweave.core.errors import Refused
 from overweave.remote.facts.store.remembered import Remembered
 from overweave.remote.steps import (
     AwaitLeader,
     GrantAccess,
-    Plan,
     PutKeys,
     RunContainer,
-    Stage,
     StartContainer,
     WriteFile,
     WriteSecret,
 )
-
-ONE, TWO = (Plan((Stage("networks", (PutKeys("h", "w", f"write network {n}", ()),)),)) for n in "ab")
-
-
-class Run:
-    """``looks`` are the plans that one look after the other comes to."""
-
-    def __init__(self, *looks, answers=()):
-        self.looks, self.answers, self.done = [*looks], [*answers], []
-
-    def __call__(self):
-        def before(plan):
-            self.done.append(("shown", plan))
-            return self.answers.pop(0) if self.answers else False
-
-        return until_whole(
-            lambda: (self.looks.pop(0), None), lambda plan, done: self.done.append(("did", plan)), before
-        )
-
-
-def test_nothing_is_asked_where_nothing_is_missing():
-    run = Run(Plan())
-    assert not run().plan
-    assert run.done == []
-
-
-def test_what_comes_next_is_shown_too_and_all_is_told_in_the_end():
-    run = Run(ONE, TWO, Plan())
-    assert run().plan == Plan(ONE.stages + TWO.stages)
-    assert run.done == [("shown", ONE), ("did", ONE), ("shown", TWO), ("did", TWO)]
-
-
-def test_after_an_answer_it_is_looked_again_and_only_what_was_shown_is_done():
-    run = Run(ONE, ONE, Plan(), answers=[True])
-    assert run().plan == ONE
-    assert run.done == [("shown", ONE), ("did", ONE)]
-    run = Run(ONE, TWO, TWO, Plan(), answers=[True, True])
-    assert run().plan == TWO
-    assert run.done == [("shown", ONE), ("shown", TWO), ("did", TWO)]
-    run = Run(ONE, Plan(), answers=[True])
-    assert not run().plan
-
-
-def test_a_no_changes_nothing():
-    def no(plan):
-        raise UsageError("not confirmed: nothing was changed")
-
-    with pytest.raises(UsageError):
-        until_whole(lambda: (ONE, None), lambda plan, done: pytest.fail("it was done"), no)
-
-
-def test_what_is_never_whole_ends_with_what_is_still_missing():
-    with pytest.raises(OverweaveError) as caught:
-        Run(*[ONE] * (ROUNDS + 1))()
-    assert str(caught.value) == (
-        "after the changes the store still lacks records:\n"
-        "    write network a\n"
-        "  -> run the same command again: containers come and go"
-    )
 
 
 def kinds(made, known=None):

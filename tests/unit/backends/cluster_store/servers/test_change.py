@@ -144,8 +144,8 @@ def test_a_run_that_was_broken_off_is_gone_on_with():
     written = {s.path: s.content for s in made.steps if s.host == "host4" and hasattr(s, "content")}
     box.store_config = written.pop(consul.CONFIG)
     box.secret_files |= written
-    image = consul.container(its.fleet.store, box.store_config)
-    box.containers[consul.CONTAINER] = [image.image, True, image.spec["Labels"]]
+    spec = consul.container(its.fleet.store, box.store_config)
+    box.containers[consul.CONTAINER] = [spec["Image"], True, spec["Labels"]]
     their = standing(its, (*SERVERS, "host4"), nonvoters=("host4",))
     again = plan(its.facts(), their, Change(add=("host4",)))
     assert [type(step).__name__ for step in again.stages[0].steps] == ["AwaitAgent"]

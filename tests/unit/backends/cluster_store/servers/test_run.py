@@ -10,7 +10,6 @@ from overweave.backends.cluster_store.servers.run import (
     AddServers,
     RemoveServer,
     ReplaceServer,
-    check_host,
     dead_server,
     hosts_to_add,
     wanted_servers,
@@ -18,6 +17,7 @@ from overweave.backends.cluster_store.servers.run import (
 from overweave.cli import fleet as choice
 from overweave.core.errors import Refused, UsageError
 from overweave.inventory import load
+from overweave.overlay.roles import check_host
 
 FIVE = (*SERVERS, "host5")
 
