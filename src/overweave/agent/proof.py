@@ -201,6 +201,7 @@ class Endpoint:
             send_next()
 
     def _end(self) -> None:
+        self._receive_datagrams()
         senders = sorted(number for number, _ in self._datagrams)
         for number, datagrams in itertools.groupby(senders):
             report(self._token, "came", number, len(list(datagrams)))

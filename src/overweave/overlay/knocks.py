@@ -1,7 +1,7 @@
 """Sends SYN probes to addresses, and sees in which container each arrives.
 
 A SYN probe is the first packet of a TCP connection that is never completed. Kernels answer it, so it needs
-nothing of an image, and the program behind the port does not notice it.
+nothing of an image, and the program at the port does not notice it.
 """
 
 from __future__ import annotations

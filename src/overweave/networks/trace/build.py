@@ -24,8 +24,8 @@ HOW_LOST = {
 }
 """What to check if packets are lost right before a hop, by its kind."""
 BETWEEN_HOSTS = (
-    "open UDP {port} between the hosts, both ways: a firewall, a security group or a hypervisor between them "
-    "drops it (moby#33416)"
+    "open UDP {port} between the hosts, in both directions: a firewall, a security group or a hypervisor "
+    "between them drops it (moby#33416)"
 )
 AFTER_INTERFACE = (
     "let UDP {port} in on {host}: its firewall drops what its interface has received (moby#33416)"

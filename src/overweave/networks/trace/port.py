@@ -79,19 +79,19 @@ def check_port(
     session: Session, source: ContainerFact, target: ContainerFact, network_id: str, port: Port
 ) -> PortCheck:
     """Send a SYN whose connection is never completed, or empty datagrams, over a network of both."""
-    own, its = source.endpoint(network_id), target.endpoint(network_id)
+    own, far = source.endpoint(network_id), target.endpoint(network_id)
     assert own is not None
-    assert its is not None
+    assert far is not None
     session.progress("", f"trying {port}")
     (sockets,) = session.hosts[target.host].ask(query_script(_SOCKETS, target.sandbox, port.protocol))
-    check = with_sockets(PortCheck(port, its.address), sockets.stdout)
+    check = with_sockets(PortCheck(port, far.address), sockets.stdout)
     here, there = Spot(source.host, source.sandbox), Spot(target.host, target.sandbox)
     if port.protocol == UDP:
         return send_datagrams(session, check, here, there, own.address)
-    done = send_probes(session, {here: Request(probes={(its.address, port.number): 1})}, {there: target.name})
+    done = send_probes(session, {here: Request(probes={(far.address, port.number): 1})}, {there: target.name})
     if problem := done.by_spot[here].problem:
         return replace(check, problem=problem)
-    (probe,) = done.by_spot[here].probes[its.address, port.number]
+    (probe,) = done.by_spot[here].probes[far.address, port.number]
     arrives = bool(probe.task or probe.answer == OPEN) if done.watched else None
     return replace(check, arrives=arrives, answer=probe.answer)
 

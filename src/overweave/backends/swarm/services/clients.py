@@ -49,9 +49,9 @@ def _existing(session: Session, site: Site, network_id: str, network: str) -> di
 
     def find_spot(host: str) -> Spot | str:
         # The oldest first: it is the least likely to end meanwhile.
-        for its in reversed(site.facts.hosts[host].containers):
-            fits = its.running and network in its.networks and PROBE_LABEL not in its.labels
-            if fits and (spot := _spot(session, host, its.name, network_id)):
+        for one in reversed(site.facts.hosts[host].containers):
+            fits = one.running and network in one.networks and PROBE_LABEL not in one.labels
+            if fits and (spot := _spot(session, host, one.name, network_id)):
                 return spot
         return "; ".join(site.closed.get(host, ()))
 
@@ -59,8 +59,8 @@ def _existing(session: Session, site: Site, network_id: str, network: str) -> di
 
 
 def _spot(session: Session, host: str, container: str, network_id: str) -> Spot | None:
-    its = unless_gone(containers.inspect, session.hosts[host].engine, host, container)
-    return Spot(host, its.sandbox) if its and its.pid and its.endpoint(network_id) else None
+    fact = unless_gone(containers.inspect, session.hosts[host].engine, host, container)
+    return Spot(host, fact.sandbox) if fact and fact.pid and fact.endpoint(network_id) else None
 
 
 def _started(

@@ -135,8 +135,8 @@ def _with_page(session: Session, site: Site, proven: Proven, page: Page) -> Prov
     else:
         times = max(Counter(task.node for task in service.running).values()) + 1
         checks = large.fetch_all(session, site, tuple(site.nodes.values()), page, times)
-    rows = {h: checks.get(h) or NotChecked(detail="; ".join(site.closed[h])) for h in session.hosts}
-    return replace(proven, ways=(*proven.ways, Way(LARGE, f"{page.port}{page.path}", rows)))
+    by_host = {h: checks.get(h) or NotChecked(detail="; ".join(site.closed[h])) for h in session.hosts}
+    return replace(proven, ways=(*proven.ways, Way(LARGE, f"{page.port}{page.path}", by_host)))
 
 
 def _explained(session: Session, site: Site, proof: ExistingProof) -> ExistingProof:
@@ -166,8 +166,8 @@ def _published(service: Service, path: Way, node: str) -> Iterator[Published]:
             yield Published(port.published)
             continue
         for task in service.running:
-            if task.node == node and (its := paths.published_by(task, port)):
-                yield Published(its.published, its.target, GATEWAY_BRIDGE if on_overlay else "docker0")
+            if task.node == node and (bound := paths.published_by(task, port)):
+                yield Published(bound.published, bound.target, GATEWAY_BRIDGE if on_overlay else "docker0")
 
 
 def _next_step(service: Service, path: Way) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from overweave.overlay.knock_verdicts import NotChecked, judge_name, judge_probes, worst
-from overweave.overlay.knocks import Request, Response, Responses, Spot, Target
+from overweave.overlay.knocks import Request, Response, Responses, Spot, SynProbe, Target
 from overweave.overlay.proof.matrix import Verdict, neighbours
 from overweave.overlay.service_tasks import Placed
 from overweave.remote.facts.swarm.services import Port, Task
@@ -105,9 +105,9 @@ def _at_port(placed: Placed, site: Site, port: Port, host: str) -> Attempt | str
         ]
     else:
         destinations = [
-            Destination(f"{at}:{its.published}", (nodes[at], its.published), task.name)
+            Destination(f"{at}:{bound.published}", (nodes[at], bound.published), task.name)
             for task in placed.service.running
-            if (at := site.nodes.get(task.node, "")) and (its := published_by(task, port))
+            if (at := site.nodes.get(task.node, "")) and (bound := published_by(task, port))
         ]
     return Attempt(Spot(host), tuple(destinations)) if destinations else "none of these hosts publishes it"
 
@@ -149,22 +149,18 @@ def judge(path: Planned, placed: Placed, done: Responses) -> Way:
             return judge_name(response.names.get(attempt.name, ()), attempt.expected)
         return worst({to.label: at(to, response) for to in attempt.destinations})
 
-    # Some engines rewrite a host's calls to itself, which says nothing about real clients.
-    arrived = {
-        host: [
-            k
-            for to in its.destinations
-            for k in done.by_spot[its.spot].probes[to.target]
-            if k.task and k.answer and k.source != to.target[0]
-        ]
-        for host, its in path.attempts.items()
-        if isinstance(its, Attempt)
-    }
+    def arrivals(attempt: Attempt) -> list[SynProbe]:
+        probes = done.by_spot[attempt.spot].probes
+        # Some engines rewrite a host's calls to itself, which says nothing about real clients.
+        remote = (p for to in attempt.destinations for p in probes[to.target] if p.source != to.target[0])
+        return [probe for probe in remote if probe.task and probe.answer]
+
+    arrived = {host: arrivals(tried) for host, tried in path.attempts.items() if isinstance(tried, Attempt)}
     kept = [probe.seen_as == probe.source for probes in arrived.values() for probe in probes]
     return Way(
         path.kind,
         path.at,
         {host: verdict(attempt) for host, attempt in path.attempts.items()},
-        {host: tuple(sorted({k.seen_as for k in probes})) for host, probes in arrived.items() if probes},
+        {host: tuple(sorted({p.seen_as for p in probes})) for host, probes in arrived.items() if probes},
         all(kept) if kept else None,
     )
