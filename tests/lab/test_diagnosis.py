@@ -230,6 +230,6 @@ def test_what_is_often_suspected_makes_nothing_red(no_rows_left, deployed):
 
 def test_every_rule_has_its_fault():
     """But those of the gossip, which take a restart (test_faults.py), of the tunnel (test_root_cause.py) and
-    of fleets without Perl."""
+    of fleets without Python."""
     elsewhere = {"tunnel-path", "gossip-port", "gossip-split", "vxlan-lost", "unexplained"}
     assert {rule.name for rule in RULES} == {fault.rule for fault in FAULTS} | elsewhere

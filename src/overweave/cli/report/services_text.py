@@ -27,7 +27,9 @@ def services(result: ServiceProof) -> RenderableType:
         verdict = result.verdict(host, kind)
         parts.append(_line(verdict, f"{host}  {kind}: {shown_detail(verdict)}"))
     parts += [_line(NotChecked(), f"{host}: {why}") for host, why in result.left_out.items()]
-    parts += _details([Way(LARGE, "", {h: its for h, its in result.large.items() if not is_red(its)})])
+    for kind in result.kinds:
+        verdicts = {host: result.verdict(host, kind) for host in result.hosts if host not in result.left_out}
+        parts += _details([Way(kind, "", {h: v for h, v in verdicts.items() if isinstance(v, NotChecked)})])
     return Group(table, *parts, *_causes(result.causes))
 
 

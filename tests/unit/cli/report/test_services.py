@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 from tests.unit.backends.swarm.services.test_matrix import proof
 
-from overweave.backends.swarm.services.matrix import VIRTUAL
+from overweave.backends.swarm.services.matrix import MESH_PORT, VIRTUAL
 from overweave.cli.report import services_data, services_text, text
+from overweave.overlay.knock_verdicts import NotChecked
 
 TOLD = """\
 from  round robin  virtual address  host port  mesh port
@@ -26,6 +28,14 @@ def test_what_people_read(capsys):
     console.width = 104
     console.print(services_text.services(proof(kinds=(VIRTUAL,), without=("b",))))
     assert [line.rstrip() for line in capsys.readouterr().out.splitlines()] == TOLD.splitlines()
+
+
+def test_a_path_that_could_not_be_checked_has_its_reason_and_is_not_green(capsys):
+    checks = dict(proof().checks["a"]) | {MESH_PORT: NotChecked(detail="only IPv4")}
+    result = replace(proof(), checks={"a": checks, "b": checks})
+    text.console().print(services_text.services(result))
+    assert "  not checked a, b  mesh port: only IPv4" in capsys.readouterr().out
+    assert (result.green, result.red) == (False, ())
 
 
 def test_what_machines_read():
