@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-import threading
 
 import pytest
 from tests.contract.spaces import NETWORK, ONE, PREFIX, THREE, TWO, must
@@ -43,6 +42,7 @@ def benched(spaces):
             for n, name in enumerate((ONE, TWO, THREE), 1)
             if name in (names or spaces)
         }
+        before = [space.listening() for space in spaces.values()]
         try:
             return measure(
                 spaces,
@@ -57,7 +57,9 @@ def benched(spaces):
             for space in spaces.values():
                 for process in space.processes:
                     process.wait(10)
-            wait_for(lambda: not any(s.listening() for s in spaces.values()), 10, "an end to all listeners")
+            wait_for(
+                lambda: [s.listening() for s in spaces.values()] == before, 10, "an end to its listeners"
+            )
 
     yield run
     for process in inner.values():
@@ -145,9 +147,11 @@ def test_a_port_that_is_taken_is_refused(spaces, benched):
     )
     with spaces[TWO].run("python3", "-c", holding) as holder:
         assert holder.stdout.read(1) == "1"
-        threading.Timer(2, holder.kill).start()
-        with pytest.raises(Refused) as caught:
-            benched(ONE, TWO, port=5201)
+        try:
+            with pytest.raises(Refused) as caught:
+                benched(ONE, TWO, port=5201)
+        finally:
+            holder.kill()
     assert str(caught.value) == (
         f"{TWO}: port 5201 can't be used for the measurement (EADDRINUSE)\n"
         "  -> name another one with --port, or leave --port out to use any free port"
