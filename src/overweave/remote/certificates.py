@@ -85,25 +85,16 @@ def parse_certificate(text: str) -> HostFile:
     return HostFile(Secret(text), own if fits else None, tuple(trusted))
 
 
-def span(text: str) -> tuple[datetime, datetime] | None:
-    """The first and the last moment at which the first certificate in a text is valid, or None without
-    one."""
-    try:
-        first, *_ = x509.load_pem_x509_certificates(text.encode())
-    except BROKEN:
-        return None
-    return first.not_valid_before_utc, first.not_valid_after_utc
-
-
-def subject(text: str) -> tuple[str, str]:
-    """The common name and the unit in the first certificate of a text, "" for one that it does not have."""
+def summary(text: str) -> tuple[datetime, datetime, str, str] | None:
+    """Of the first certificate in a text: its first and last valid moment, and the common name and unit of
+    its subject, "" for one that it lacks. None without a certificate."""
     try:
         first, *_ = x509.load_pem_x509_certificates(text.encode())
         attributes = (first.subject.get_attributes_for_oid(oid) for oid in SUBJECT)
         name, unit = (str(found[0].value) if found else "" for found in attributes)
     except BROKEN:
-        return "", ""
-    return name, unit
+        return None
+    return first.not_valid_before_utc, first.not_valid_after_utc, name, unit
 
 
 def fingerprint(text: str) -> str:

@@ -285,12 +285,18 @@ def _ask(
     )
     stream.settimeout(1)
     name = writer.host.name
-    lines = _Lines(stream, held.clock, cancel)
-    line = ""
+    line, received = "", b""
     try:
         while True:
             task, seconds = TASKS.get(line, ANSWER)
-            line = lines.read(seconds, partial(progress, name, f"waiting for the host to {task}"))
+            notice = partial(progress, name, f"waiting for the host to {task}")
+            # Only the beginning of a line counts if the program ends or says too much.
+            while b"\n" not in received and len(received) <= 4096:
+                if not (piece := _receive(stream, held.clock, seconds, notice, cancel)):
+                    break
+                received += piece
+            first, _, received = received.partition(b"\n")
+            line = first.decode(errors="replace")
             if line not in NEWS:
                 break
             progress(name, NEWS[line])
@@ -315,25 +321,6 @@ def _ask(
         host=name,
         hint="install util-linux (flock) and coreutils (timeout), and check that /run is writable",
     )
-
-
-class _Lines:
-    """What the program on a host says, line by line."""
-
-    def __init__(self, stream: Stream, clock: Clock, cancel: Cancel) -> None:
-        self._stream, self._clock, self._cancel = stream, clock, cancel
-        self._received = b""
-
-    def read(self, seconds: float, notice: Callable[[], None]) -> str:
-        """The next line, or the beginning of it if the program ends or says too much. Raises `TimeoutError`
-        after so many seconds without an answer."""
-        while b"\n" not in self._received and len(self._received) <= 4096:
-            piece = _receive(self._stream, self._clock, seconds, notice, self._cancel)
-            if not piece:
-                break
-            self._received += piece
-        line, _, self._received = self._received.partition(b"\n")
-        return line.decode(errors="replace")
 
 
 def _receive(

@@ -12,8 +12,15 @@ from hypothesis import strategies as st
 
 from overweave.core.errors import DeadlineExceeded, EngineError, FleetError
 from overweave.remote.facts.store.service import UNIT_FILE
-from overweave.remote.journal import SIGNATURES, behind, causes
-from overweave.remote.recent_logs import LATELY, SINCE_THE_CHANGE, STORE_ENDED, STORE_LOG
+from overweave.remote.journal import (
+    LATELY,
+    SIGNATURES,
+    SINCE_THE_CHANGE,
+    STORE_ENDED,
+    STORE_LOG,
+    behind,
+    causes,
+)
 
 LINES = {
     "unable to configure the Docker daemon with file /etc/docker/daemon.json: the following directives are "

@@ -12,8 +12,7 @@ from overweave.overlay.free_subnets import known
 from overweave.overlay.tunnel.connections import Pair, connections
 from overweave.overlay.tunnel.phases import missing_packages
 from overweave.remote.facts.between.report import Port
-from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.survey import Survey
+from overweave.remote.facts.fleet import FleetFacts, Survey
 from overweave.remote.facts.tunnel import FOLDER, MANAGERS, UNIT, UNIT_FILE
 
 from .directions import arrows

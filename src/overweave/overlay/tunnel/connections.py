@@ -12,10 +12,9 @@ from overweave.core.model import Fleet
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import addresses as advertise_addresses
 from overweave.overlay.addresses import underlay_addresses
-from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.fleet import FleetFacts, Survey
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.parsing import ipv4
-from overweave.remote.facts.survey import Survey
 from overweave.remote.facts.tunnel_files import Entry
 from overweave.remote.steps import some
 

@@ -15,9 +15,8 @@ from overweave.overlay.session import Session
 from overweave.remote.facts.between import measure
 from overweave.remote.facts.between.paths import Listen, PairFacts
 from overweave.remote.facts.between.report import Port
-from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.fleet import FleetFacts, Survey
 from overweave.remote.facts.parsing import ipv4, number
-from overweave.remote.facts.survey import Survey
 from overweave.remote.packages import Packages
 
 from .connections import Pair, endpoint, keeping_known, noted_endpoints

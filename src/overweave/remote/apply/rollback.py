@@ -9,8 +9,7 @@ from overweave.core.errors import ConnectionProblem, FleetError, OverweaveError
 from overweave.core.parallel import each
 from overweave.remote import undo
 from overweave.remote.audit import FAILED, ROLLED_BACK
-from overweave.remote.journal import Cause, behind, causes
-from overweave.remote.recent_logs import SINCE_THE_CHANGE
+from overweave.remote.journal import SINCE_THE_CHANGE, Cause, behind, causes
 from overweave.remote.steps.base import HostStep, MeshStep
 
 from .world import Done, World

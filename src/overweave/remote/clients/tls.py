@@ -71,9 +71,3 @@ class TlsStream:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._stream, name)
-
-    def settimeout(self, seconds: float | None, /) -> None:
-        self._stream.settimeout(seconds)
-
-    def close(self) -> None:
-        self._stream.close()

@@ -22,7 +22,6 @@ from .docker_unit import Unit
 from .engine import Engine
 from .host import HostFacts
 from .machine import Machine
-from .survey import Survey
 
 
 @frozen
@@ -39,6 +38,22 @@ class StoreFacts:
     admits: bool = True
     refuses: bool = False
     members: Mapping[str, str] = field(default_factory=dict)
+
+
+@frozen
+class Survey:
+    """How packets get from host to host, at the port of the tunnel that is to be.
+
+    - ``reached`` has the HOST:PORT at which the first of two hosts reached the second one.
+    - ``unmeasured`` says why hosts did not take part.
+    - ``uninstallable`` has the hosts whose package manager does not get what the tunnel needs, and its words.
+    - ``unresolved`` has the names of endpoints that a host can't look up.
+    """
+
+    reached: Mapping[tuple[str, str], str]
+    unmeasured: Mapping[str, str] = field(default_factory=dict)
+    uninstallable: Mapping[str, str] = field(default_factory=dict)
+    unresolved: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
 
 @frozen

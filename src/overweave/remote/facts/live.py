@@ -12,7 +12,7 @@ from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.core.protocols import Reader, unless_gone
 from overweave.remote.facts.store.records import Endpoint, Network, Records
-from overweave.remote.facts.swarm.addresses import Assigned
+from overweave.remote.facts.swarm.contents import Assigned
 
 from . import attachments, containers, namespaces
 from .attachments import Attachment

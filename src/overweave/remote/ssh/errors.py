@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 import socket
 from collections.abc import Collection
+from functools import partial
 
 import fabric
 import paramiko
@@ -26,65 +27,55 @@ def connection_problem(error: Exception, connection: Connection, name: str, seco
     exception is a bug, and is raised again.
     """
     where, user = f"{connection.host} port {connection.port}", connection.user
+    problem, unreachable = partial(ConnectionProblem, host=name), partial(Unreachable, host=name)
     if isinstance(error, OverweaveError):
         error.host = name
         return error
     if isinstance(error, NeedsAgent):
-        return ConnectionProblem(
+        return problem(
             f"user {user} was not let in at {where}: {error.file} is a FIDO key, "
             "which Overweave can use only through ssh-agent",
-            host=name,
             hint=f"`{shlex.join(('ssh-add', str(error.file)))}`, or give another key with -i FILE",
         )
     if isinstance(error, paramiko.PasswordRequiredException):
-        return ConnectionProblem(
-            "the ssh key has a passphrase",
-            host=name,
-            hint="load it with ssh-add, or --prompt-for-passphrase",
+        return problem(
+            "the ssh key has a passphrase", hint="load it with ssh-add, or --prompt-for-passphrase"
         )
     if isinstance(error, paramiko.AuthenticationException) or "No authentication methods" in str(error):
-        return ConnectionProblem(
+        return problem(
             f"user {user} was not let in at {where}: no key or password was accepted",
-            host=name,
             hint=f"try `ssh -p {connection.port} {user}@{connection.host}`; "
             "give a key with -i FILE or `key:` in the inventory",
         )
     if isinstance(error, FileNotFoundError) and error.filename:
-        return ConnectionProblem(
-            f"ssh key {error.filename}: no such file", host=name, hint="check `key:` or -i"
-        )
+        return problem(f"ssh key {error.filename}: no such file", hint="check `key:` or -i")
     if isinstance(error, PermissionError) and error.filename:
-        return ConnectionProblem(
+        return problem(
             f"ssh key {error.filename}: can't be read: {error.strerror}",
-            host=name,
             hint="`key:` or -i names another, or it belongs to another user",
         )
     # A name that DNS can't have raises a UnicodeError, such as one with two dots in a row.
     if isinstance(error, socket.gaierror | UnicodeError):
-        return ConnectionProblem(
+        return problem(
             f"unknown host: {connection.host} has no address",
-            host=name,
             hint="check the spelling; it is not in the inventory, ~/.ssh/config or DNS",
         )
     if isinstance(error, Dropped) and isinstance(connection.gateway, str):
-        return Unreachable(
+        return unreachable(
             f"ProxyCommand `{connection.gateway}` ends at once: {error.said or 'it does not say why'}",
-            host=name,
             hint=f"`ssh {connection.original_host}` goes the same way",
         )
     if isinstance(error, Dropped):
-        return Unreachable(
+        return unreachable(
             f"{where} hangs up at once" + (f": {error.said}" if error.said else ""),
-            host=name,
             hint="its sshd lets in fewer connections at a time (`MaxStartups`), or none from this address: "
             "see `journalctl -u ssh` there",
         )
     if isinstance(error, NotOpened) and isinstance(connection.gateway, fabric.Connection):
         return _not_forwarded(error, connection.gateway, where, name)
     if isinstance(error, TimeoutError):
-        return Unreachable(
+        return unreachable(
             f"no answer from {where} within {seconds:g} s",
-            host=name,
             hint="is the host up, and does a firewall let ssh through?",
         )
     errors: Collection[Exception] = (error,)
@@ -93,9 +84,8 @@ def connection_problem(error: Exception, connection: Connection, name: str, seco
     if isinstance(error, OSError | paramiko.SSHException | EOFError):
         reasons = sorted({getattr(e, "strerror", None) or str(e) for e in errors})
         refused = any(isinstance(e, ConnectionRefusedError) for e in errors)
-        return Unreachable(
+        return unreachable(
             f"unreachable: {where}: {'; '.join(reasons)}",
-            host=name,
             hint=NOT_ACCEPTED if refused else NO_ANSWER,
         )
     raise error

@@ -25,9 +25,8 @@ from overweave.core.protocols import Engine, Record, Recorder, Stream, unrecorde
 from .connect import CONNECT_SECONDS, Connector
 from .exchange import BROKEN, KILLED, Check, Ended, EndlessOutput, closed_on_error, exchange, unless_ended
 from .jump_hosts import JumpHosts
-from .local_port import local_port
 from .login_noise import AfterMark, before_mark, make_mark
-from .ports import Ports
+from .ports import Ports, local_port
 from .questions import Questions
 from .relays import INSTALL_PERL, NO_ENGINE_RELAY, REQUIRE_ENGINE_RELAY, SOCKET, dial_line, last_line
 from .runner import Runner

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from secrets import token_hex
+from typing import Any
 
 import paramiko
 
@@ -70,15 +71,8 @@ class AfterMark:
                 self.await_mark()
             raise
 
-    def settimeout(self, seconds: float | None, /) -> None:
-        self._channel.settimeout(seconds)
-
-    def close(self) -> None:
-        self._channel.close()
-
-    @property
-    def closed(self) -> bool:
-        return self._channel.closed
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._channel, name)
 
     @property
     def eof_received(self) -> bool:

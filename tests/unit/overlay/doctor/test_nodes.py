@@ -13,8 +13,8 @@ from tests.unit.overlay.preflight.test_machines import CLEAN, firewall
 from overweave.backends.swarm.preflight.swarm_nodes import CLOSED
 from overweave.overlay.doctor.checks import faults
 from overweave.remote.facts.store.records import Endpoint
-from overweave.remote.facts.swarm.addresses import Assigned
 from overweave.remote.facts.swarm.certificate import NodeCertificate
+from overweave.remote.facts.swarm.contents import Assigned
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 

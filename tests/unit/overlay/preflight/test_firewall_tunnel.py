@@ -11,7 +11,7 @@ from tests.unit.remote.firewall.test_captured import captured
 from overweave.core.findings import Severity
 from overweave.overlay.preflight import firewall, tunnel
 from overweave.overlay.preflight.firewall_tunnel import tunnel_port
-from overweave.remote.facts.survey import Survey
+from overweave.remote.facts.fleet import Survey
 from overweave.remote.firewall.iptables import parse_iptables
 from overweave.remote.firewall.rules import Tool
 

@@ -12,7 +12,7 @@ from overweave.backends.swarm.preflight.swarm_nodes import known_by
 from overweave.overlay.preflight import tunnel
 from overweave.remote.facts.between.paths import HostEnd, PairFacts
 from overweave.remote.facts.between.report import Port, Taken
-from overweave.remote.facts.survey import Survey
+from overweave.remote.facts.fleet import Survey
 from overweave.remote.facts.tunnel import INTERFACE, Tools, TunnelFacts
 
 ALL = {("host1", "host2"): "10.0.0.12:51820", ("host2", "host1"): "10.0.0.11:51820"}

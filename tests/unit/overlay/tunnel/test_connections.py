@@ -12,7 +12,7 @@ from overweave.core.errors import Refused
 from overweave.overlay.plan import plan_deployment
 from overweave.overlay.tunnel.connections import connections, lost_address
 from overweave.overlay.tunnel.phases import forget, leave
-from overweave.remote.facts.survey import Survey
+from overweave.remote.facts.fleet import Survey
 from overweave.remote.steps import ConnectTunnel, InstallTunnel
 
 WANTED = {"underlay": "wireguard"}

@@ -15,7 +15,7 @@ from overweave.overlay.plan import plan_deployment
 from overweave.overlay.preflight.tunnel_move import split_packets
 from overweave.overlay.tunnel.connections import connected, connections, has_moved, keeping_known
 from overweave.remote.facts.between.path_mtu import SMALLEST, Bottleneck, search
-from overweave.remote.facts.survey import Survey
+from overweave.remote.facts.fleet import Survey
 from overweave.remote.steps import InstallTunnel
 
 OUTER = {"host1": "172.20.0.1:51820", "host2": "100.64.0.2:51820", "host3": "172.20.0.3:4000"}

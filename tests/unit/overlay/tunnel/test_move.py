@@ -18,7 +18,7 @@ from overweave.overlay.tunnel.keys import replace_keys
 from overweave.overlay.tunnel.move import move_out
 from overweave.overlay.tunnel.phases import remove
 from overweave.remote.facts.between.path_mtu import Bottleneck
-from overweave.remote.facts.survey import Survey
+from overweave.remote.facts.fleet import Survey
 from overweave.remote.steps import PassGate, RouteOverlay
 
 BACKENDS = [{}, {"store": {"servers": 3}}, {"backend": "swarm", "store": {}}]

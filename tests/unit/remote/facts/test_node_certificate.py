@@ -29,7 +29,7 @@ def test_where_it_takes_vxlan(told, address):
 
 
 def test_it_names_its_node():
-    assert (at(NOW).node, at(NOW).manager) == (certificates.subject(TEXT)[0], False)
+    assert (at(NOW).node, at(NOW).manager) == (certificates.summary(TEXT)[2], False)
 
 
 def test_its_days_are_those_of_the_first_certificate_in_its_file():

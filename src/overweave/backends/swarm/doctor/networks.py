@@ -17,9 +17,9 @@ from overweave.overlay.restarts import restart
 from overweave.overlay.session import Session
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.parsing import ipv4
-from overweave.remote.facts.swarm import addresses as swarm_addresses
+from overweave.remote.facts.swarm import contents
 from overweave.remote.facts.swarm import records as swarm_records
-from overweave.remote.facts.swarm.addresses import Assigned
+from overweave.remote.facts.swarm.contents import Assigned
 from overweave.remote.facts.swarm.records import Own
 
 
@@ -39,7 +39,7 @@ def with_records(session: Session, live: Live) -> Live:
         engines_own = frozenset(endpoint.id for endpoint in own.endpoints)
         hosts[name] = replace(hosts[name], inspected=engines_own, peers=own.peers)
     manager = live.facts.manager(session.fleet.names)
-    assigned = swarm_addresses.assigned(session.hosts[manager].engine) if manager else {}
+    assigned = contents.assigned(session.hosts[manager].engine) if manager else {}
     return replace(live, hosts=hosts, records=swarm_records.records(live.facts, endpoints), assigned=assigned)
 
 

@@ -65,12 +65,12 @@ def parse_node_certificate(results: Sequence[Result]) -> NodeCertificate | None:
     """None without a certificate that can be read."""
     now, _, rest = results[0].stdout.partition("\n")
     data_path, _, text = rest.partition("\n")
-    span = certificates.span(text)
-    if span is None or not (now.isascii() and now.isdigit() and len(now) < 12):
+    summary = certificates.summary(text)
+    if summary is None or not (now.isascii() and now.isdigit() and len(now) < 12):
         return None
-    node, unit = certificates.subject(text)
+    begins, ends, node, unit = summary
     time = datetime.fromtimestamp(int(now), UTC)
-    return NodeCertificate(*span, time, node, unit == MANAGER, ip(data_path))
+    return NodeCertificate(begins, ends, time, node, unit == MANAGER, ip(data_path))
 
 
 QUESTION = Question(QUERIES, parse_node_certificate)

@@ -1,8 +1,10 @@
-"""The services, secrets, configs and volumes in a swarm. All are lost when the last manager leaves."""
+"""The services, secrets, configs and volumes in a swarm, which are lost when the last manager leaves, and the
+addresses that its managers have assigned."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
 
 from overweave.core.errors import EngineError
 from overweave.core.frozen import frozen
@@ -108,3 +110,34 @@ def addresses_of(task: Json) -> dict[str, str]:
         for interface in attachment.get("Addresses") or ()
         if (address := ipv4(text(interface).partition("/")[0]))
     }
+
+
+@frozen
+class Assigned:
+    """``addresses`` are those of services, their tasks, and plain containers. Each of the ``nodes`` on which
+    these run has one more for its load balancer, which no manager shows."""
+
+    addresses: frozenset[str] = frozenset()
+    nodes: frozenset[str] = frozenset()
+
+
+def assigned(engine: EngineReader) -> Mapping[str, Assigned]:
+    """By the network's id, also on nodes outside the fleet. Empty if the manager does not answer."""
+    addresses: dict[str, set[str]] = defaultdict(set)
+    nodes: dict[str, set[str]] = defaultdict(set)
+    try:
+        services = engine.services()
+        tasks = [*engine.joined(), *(engine.tasks() if services else ())]
+        with reading_answer("the addresses of services make no sense", "`docker service ls`"):
+            for service in services:
+                for virtual in objects((service.get("Endpoint") or {}).get("VirtualIPs")):
+                    addresses[text(virtual.get("NetworkID"))].add(
+                        text(virtual.get("Addr") or "").partition("/")[0]
+                    )
+            for task in (task for task in tasks if (task.get("Status") or {}).get("State") not in OVER):
+                for network, address in addresses_of(task).items():
+                    addresses[network].add(address)
+                    nodes[network].add(text(task.get("NodeID") or ""))
+    except EngineError:
+        return {}
+    return {n: Assigned(frozenset(addresses[n] - {""}), frozenset(nodes[n] - {""})) for n in addresses}
