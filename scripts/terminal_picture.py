@@ -1,6 +1,6 @@
 """Runs a command on a terminal and draws what it says: `python scripts/terminal_picture.py FILE COMMAND`.
 
-docs/deploy.svg is that of `fab deploy-overlay -H host1,host2,host3` on a lab that has just been made.
+docs/deploy.svg is that of `overweave deploy-overlay -H host1,host2,host3` on a new lab with `--engine 28`.
 """
 
 from __future__ import annotations

@@ -108,7 +108,9 @@ def test_what_must_not_be_reached_is_tried(deployed):
     ).strip()
     _, found = proven(deployed)
     tried = {(its["from"], its["to"], its["reached"]) for its in found["isolation"]}
-    assert tried == {(f"host{n}", "shy on other", "") for n in (1, 2, 3)}
+    of_swarm = ("other-endpoint on other", "ingress-endpoint on ingress")
+    targets = ("shy on other", *(of_swarm if deployed.hosts[0].engine == CURRENT else ()))
+    assert tried == {(f"host{n}", target, "") for n in (1, 2, 3) for target in targets}
     # A way around: an address of that network on the host itself, which the container's gateway reaches.
     deployed.do("host2", f"ip address add {address}/32 dev lo")
     deployed.undo.append(lambda: deployed.do("host2", f"ip address del {address}/32 dev lo"))
