@@ -16,6 +16,7 @@ from overweave.remote.steps import CreateNetwork, RecordBefore, RemoveNetwork, S
 
 from . import anchor
 from .addresses import Advertise, addresses
+from .images import forget_deployment
 from .network import network_differences, network_spec, remove_anchors, spec_of
 
 
@@ -98,3 +99,9 @@ def run_anchors(planner: Planner) -> Iterator[Stage]:
     if planner.engines_run:
         steps = anchor.anchors(planner.facts, gone=planner.anchors_are_gone, anew=planner.creates_network)
         yield Stage("anchors", tuple(steps), in_turns=True)
+
+
+def remove_images_and_records(facts: FleetFacts) -> Stage:
+    """Remove the images that the deployment brought, and the records of the hosts' first state."""
+    steps = (step for name in facts.fleet.names for step in forget_deployment(facts.fleet, facts.hosts[name]))
+    return Stage("what was brought along", tuple(steps))

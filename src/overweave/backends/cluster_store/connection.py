@@ -11,7 +11,6 @@ from overweave.core.store_protocols import ClusterStore, EtcdStore, KeyValue
 from overweave.overlay.backend import no_store
 from overweave.overlay.session import Session
 from overweave.remote.clients import etcd
-from overweave.remote.clients.consul import ConsulHttp
 from overweave.remote.clients.tls import TlsStream
 
 
@@ -47,6 +46,9 @@ def etcd_client(session: Session, at: str = "", server: str = "") -> EtcdStore:
 def consul_client(session: Session, at: str = "") -> ClusterStore:
     """Consul, reached through a host that runs it: ``at``, or any. An external store is reached from that
     host. Raises like `refuse_without_consul`."""
+    # Imported late: a fleet with etcd need not wait for py-consul.
+    from overweave.remote.clients.consul import ConsulHttp
+
     refuse_without_consul(session.fleet)
     host, store = session.hosts[at or serving(session)], session.fleet.store
     where = f"at {store.place}, from" if store.external else "on"

@@ -8,11 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import cast
 
-from overweave.core.errors import (
-    ConnectionProblem,
-    NoWayToPorts,
-    StoreError,
-)
+from overweave.core.errors import ConnectionProblem, NoWayToPorts, StoreError
 from overweave.core.parallel import each, meanwhile
 from overweave.core.store_protocols import ClusterStore, EtcdStore
 from overweave.overlay.addresses import ENGINE_PORT, addresses

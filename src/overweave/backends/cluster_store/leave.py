@@ -7,7 +7,7 @@ a dead host, that is all.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from ipaddress import IPv4Address
@@ -19,10 +19,8 @@ from overweave.overlay.doctor.places import Places, find
 from overweave.overlay.doctor.plan import plan_repair
 from overweave.overlay.images import forget_deployment
 from overweave.overlay.leaving import WHY, remove_own_containers, users_on_overlays
-from overweave.overlay.network import users_containers
 from overweave.overlay.phases import make_plan_of
 from overweave.remote.facts.attachments import Attachment
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.namespaces import belongs
@@ -137,16 +135,15 @@ def remove_store_and_configuration(leaving: LeavingHost) -> Stage:
     return Stage("store and configuration", tuple(leaving.restoration))
 
 
-def wait_for_engine(leaving: LeavingHost) -> Stage:
+def wait_for_engine(leaving: LeavingHost) -> Iterator[Stage]:
     """Wait until the engine and the users' containers run again."""
-    if not any(isinstance(step, RestartEngine) for step in leaving.restoration):
-        return Stage("gate", ())
-    name, engine = leaving.name, leaving.host.engine
     disconnected = {a.container for a in leaving.users}
-    running = users_containers(engine) if isinstance(engine, Engine) else ()
-    others = tuple(container for container in running if container not in disconnected)
-    gate = PassGate("", "the engine restarts", (name,), {}, {}, {name: others}, started=True)
-    return Stage("gate", (gate,))
+    for step in leaving.restoration:
+        if isinstance(step, RestartEngine):
+            others = {step.host: tuple(name for name in step.stops if name not in disconnected)}
+            yield Stage(
+                "gate", (PassGate("", "the engine restarts", (step.host,), {}, {}, others, started=True),)
+            )
 
 
 def remove_images_and_records(leaving: LeavingHost) -> Stage:

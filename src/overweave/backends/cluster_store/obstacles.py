@@ -8,13 +8,7 @@ from overweave.core.model import Fleet
 from overweave.overlay import plan as overlay_plan
 from overweave.overlay.leaving import engine_down, in_use_by, users_on_overlays
 from overweave.remote.facts.live import Live
-from overweave.remote.steps import (
-    CreateNetwork,
-    Plan,
-    RemoveNetwork,
-    RestartEngine,
-    some,
-)
+from overweave.remote.steps import CreateNetwork, Plan, RemoveNetwork, RestartEngine, some
 from overweave.remote.stores import consul, etcd
 
 from . import agent as store_agent
@@ -33,8 +27,8 @@ def _has_server(live: Live, name: str) -> bool:
 def obstacles(live: Live, name: str, address: str, *, disconnect: bool) -> list[Refused]:
     """What prevents the removal of a host that answers. ``live`` includes it; ``address`` is the one that the
     other hosts know it by."""
-    if strangers := as_errors(f for f in store.elsewhere(live.facts) if f.host == name):
-        return strangers
+    if partial_fleet := as_errors(f for f in store.elsewhere(live.facts) if f.host == name):
+        return partial_fleet
     if live.records is None:
         return [no_store(name)]
     if others := unnamed_engines(live, name, address):

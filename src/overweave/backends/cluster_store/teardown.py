@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from overweave.overlay import address_unit, boot_unit
-from overweave.overlay.images import forget_deployment
 from overweave.overlay.network import remove_anchors, remove_gateway_bridge, remove_left_over_probes
 from overweave.overlay.phases import make_plan_of
+from overweave.overlay.planner import remove_images_and_records
 from overweave.overlay.restarts import restart
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import NetworkFact
@@ -23,13 +23,13 @@ def teardown(facts: FleetFacts, *, alone: bool = False) -> Plan:
     """The network is removed while the store still answers, and the store before its engine restarts.
 
     ``alone``: other hosts are dead. Their endpoints keep the network, so it goes with the store."""
-    phases = (
-        remove_anchors_and_probes,
-        *(() if alone else (remove_network,)),
-        remove_store_and_configuration,
-        remove_images_and_records,
+    of_network = () if alone else (remove_network,)
+    of_store = (
+        ()
+        if _store_has_other_networks(facts)
+        else (remove_store_and_configuration, remove_images_and_records)
     )
-    return make_plan_of(phases, facts)
+    return make_plan_of((remove_anchors_and_probes, *of_network, *of_store), facts)
 
 
 def remove_anchors_and_probes(facts: FleetFacts) -> Stage:
@@ -41,24 +41,15 @@ def remove_anchors_and_probes(facts: FleetFacts) -> Stage:
 def remove_network(facts: FleetFacts) -> Stage:
     """Remove the network, on one host for all."""
     name = facts.fleet.network.name
-    networks = {host: _shared_networks(facts.hosts[host]) for host in facts.fleet.names}
-    hosts = [host for host in networks if any(network.name == name for network in networks[host])]
+    hosts = [h for h in facts.fleet.names if any(n.name == name for n in _shared_networks(facts.hosts[h]))]
     return Stage("network", tuple(RemoveNetwork(host, "it was asked for", name) for host in hosts[:1]))
 
 
 def remove_store_and_configuration(facts: FleetFacts) -> Stage:
     """Remove the store with its data, and restart the engines without it."""
-    hosts = [] if _store_has_other_networks(facts) else facts.fleet.names
     silent = facts.led_store is None
-    steps = (step for name in hosts for step in restore_host(facts.hosts[name], silent=silent))
+    steps = (step for name in facts.fleet.names for step in restore_host(facts.hosts[name], silent=silent))
     return Stage("store and configuration", tuple(steps))
-
-
-def remove_images_and_records(facts: FleetFacts) -> Stage:
-    """Remove the images that the deployment brought, and the records of the hosts' first state."""
-    hosts = [] if _store_has_other_networks(facts) else facts.fleet.names
-    steps = (step for name in hosts for step in forget_deployment(facts.fleet, facts.hosts[name]))
-    return Stage("what was brought along", tuple(steps))
 
 
 def _shared_networks(host: HostFacts) -> list[NetworkFact]:

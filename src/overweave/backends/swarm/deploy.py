@@ -17,10 +17,7 @@ from overweave.overlay import address_unit, boot_unit
 from overweave.overlay.addresses import Advertise
 from overweave.overlay.free_subnets import swarm_pool
 from overweave.overlay.images import provide_images
-from overweave.overlay.network import (
-    mtu_option,
-    remove_left_over_probes,
-)
+from overweave.overlay.network import mtu_option, remove_left_over_probes
 from overweave.overlay.phases import make_plan_of
 from overweave.overlay.planner import (
     Planner,

@@ -9,13 +9,7 @@ from overweave.core.errors import Refused, refuse
 from overweave.core.model import ANCHOR_LABEL
 from overweave.overlay import address_unit, boot_unit
 from overweave.overlay.images import forget_deployment
-from overweave.overlay.leaving import (
-    WHY,
-    engine_down,
-    in_use_by,
-    remove_own_containers,
-    users_on_overlays,
-)
+from overweave.overlay.leaving import WHY, engine_down, in_use_by, remove_own_containers, users_on_overlays
 from overweave.overlay.network import remove_gateway_bridge
 from overweave.overlay.phases import make_plan_of
 from overweave.overlay.proof.noted import NOTES

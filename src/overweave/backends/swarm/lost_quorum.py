@@ -11,7 +11,6 @@ from overweave.core.model import Fleet
 from overweave.overlay import changes, restarts
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.leaving import answering
-from overweave.overlay.network import users_containers
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.roles import check_host, default_servers
 from overweave.overlay.session import Session
@@ -186,9 +185,8 @@ def plan(facts: FleetFacts, host: str) -> Plan:
 def restart(facts: FleetFacts, host: str) -> tuple[Stage, ...]:
     """Restarts an engine so that it announces its containers to the others."""
     engine = facts.hosts[host].engine
-    stops = users_containers(engine) if isinstance(engine, Engine) else ()
-    gate = PassGate("", "the engine restarts", (host,), {}, {}, {host: stops}, started=True)
     step = restarts.restart(host, "it has not announced the containers that already ran", engine, same=True)
+    gate = PassGate("", "the engine restarts", (host,), {}, {}, {host: step.stops}, started=True)
     return Stage("engine", (step,), guarded=True), Stage("gate", (gate,))
 
 

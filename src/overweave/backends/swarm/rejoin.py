@@ -50,7 +50,7 @@ WHY = "a node keeps the address with which it joined"
 
 
 def rejoin(facts: FleetFacts, name: str, note: Rejoin, why: str = WHY) -> Plan:
-    """Raises `Refused` if the note is about another host, as on a cloned machine."""
+    """Raises `Refused` if the record is about another host, as on a cloned machine."""
     if (owner := hosts_by_node(facts).get(note.node, name)) != name:
         raise Refused(f"{REJOIN} is about the node of {owner}", host=name, hint="remove it, and try again")
     phases = (
@@ -247,7 +247,7 @@ def reconnect(node: Rejoining) -> Stage:
 
 
 def finish(node: Rejoining) -> Stage:
-    """Make the stand-in a worker again, and remove the note."""
+    """Make the stand-in a worker again, and remove the record."""
     name, stand_in = node.name, node.note.stand_in
     demote = [ChangeRole(name, "it was a worker before", stand_in, node.via, False)] if stand_in else []
     return Stage("end", (*demote, RemoveFile(name, "the host is back", REJOIN)))

@@ -6,12 +6,7 @@ import contextlib
 from collections.abc import Callable
 from dataclasses import replace
 
-from overweave.core.errors import (
-    DeadlineExceeded,
-    EngineError,
-    Refused,
-    refuse,
-)
+from overweave.core.errors import DeadlineExceeded, EngineError, Refused, refuse
 from overweave.core.model import Fleet, Host
 from overweave.core.waiting import wait_until
 from overweave.overlay import occupied

@@ -34,7 +34,7 @@ def _nobody_can_tell(facts: FleetFacts, joined: Sequence[str]) -> Refused:
     managers = [name for name in facts.fleet.names if facts.hosts[name].member.manager]
     if not managers:
         return Refused(
-            f"{some(joined)} can't tell what users have in the swarm: none of its managers answers",
+            f"{some(joined)} can't find out what users have in the swarm: none of its managers answers",
             hint="name all hosts of the overlay; `fab unlock-swarm` unlocks managers that are locked",
         )
     command = f"fab runbook.recover-lost-swarm --from {managers[0]} -H {','.join(facts.fleet.names)}"

@@ -8,11 +8,20 @@ from functools import cached_property
 
 from overweave.core.model import Fleet
 from overweave.overlay import address_unit, boot_unit
-from overweave.overlay.images import forget_deployment
 from overweave.overlay.network import remove_anchors, remove_gateway_bridge, remove_left_over_probes
 from overweave.overlay.phases import make_plan_of
+from overweave.overlay.planner import remove_images_and_records
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import ChangeRole, LeaveSwarm, Plan, RemoveNetwork, RemoveNode, Stage, Step
+from overweave.remote.steps import (
+    ChangeRole,
+    LeaveSwarm,
+    Plan,
+    RemoveNetwork,
+    RemoveNode,
+    Stage,
+    Step,
+    make_plan,
+)
 
 from .deploy import remove_node
 from .managers import active_managers
@@ -34,9 +43,8 @@ def teardown(facts: FleetFacts) -> Plan:
         remove_nodes,
         let_last_manager_leave,
         remove_gateway_bridges,
-        remove_images_and_records,
     )
-    return make_plan_of(phases, Teardown(facts))
+    return make_plan(*make_plan_of(phases, Teardown(facts)).stages, remove_images_and_records(facts))
 
 
 @dataclass(frozen=True)
@@ -133,10 +141,3 @@ def remove_gateway_bridges(teardown: Teardown) -> Stage:
     outside = (h for n, h in teardown.facts.hosts.items() if n in teardown.leaving or not h.member.there)
     steps = (step for host in outside for step in remove_gateway_bridge(host, MADE))
     return Stage("what the engines made", tuple(steps))
-
-
-def remove_images_and_records(teardown: Teardown) -> Stage:
-    """Remove the images that the deployment brought, and the records of the hosts' first state."""
-    hosts = (teardown.facts.hosts[name] for name in teardown.fleet.names)
-    steps = (step for host in hosts for step in forget_deployment(teardown.fleet, host))
-    return Stage("what was brought along", tuple(steps))

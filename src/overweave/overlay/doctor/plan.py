@@ -10,9 +10,7 @@ from overweave.core.findings import Severity
 from overweave.core.grouping import grouped
 from overweave.overlay.addresses import ENGINE_PORT
 from overweave.overlay.backend import backend_of
-from overweave.overlay.network import users_containers
 from overweave.remote.facts.before import REJOIN
-from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import (
     AwaitLeader,
@@ -148,7 +146,6 @@ def _restarts(live: Live, steps: Sequence[RestartEngine]) -> list[Stage]:
     gossiping = [name for name in live.carrying if name in live.vteps and name in live.facts.views]
     stages = []
     for step in sorted(steps, key=lambda s: s.host in fleet.servers):
-        engine = live.facts.hosts[step.host].engine
         of_store = step.host in fleet.servers
         leader = (AwaitLeader(step.host, "Consul restarts with its engine"),) if of_store else ()
         vtep = live.vteps.get(step.host, "") if backend_of(fleet).checks.engines_register else ""
@@ -160,7 +157,7 @@ def _restarts(live: Live, steps: Sequence[RestartEngine]) -> list[Stage]:
             (step.host,),
             {step.host: f"{vtep}:{ENGINE_PORT}"} if vtep else {},
             {name: live.vteps[name] for name in gossiping},
-            {step.host: users_containers(engine) if isinstance(engine, Engine) else ()},
+            {step.host: step.stops},
             started=True,
         )
         stages += [

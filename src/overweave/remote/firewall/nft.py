@@ -221,12 +221,12 @@ def _conditions(left: Json, values: list[Json]) -> Iterator[Condition]:
 def _concatenated(parts: list[Json], values: list[Json]) -> Iterator[Condition]:
     """Conditions for ``a . b`` being one of several pairs. ``a`` may fit one pair and ``b`` another, so they
     are not sufficient."""
-    rows = [v["concat"] if isinstance(v, dict) and "concat" in v else None for v in map(_value, values)]
-    known = [row for row in rows if row and len(row) == len(parts)]
+    tuples = [v["concat"] if isinstance(v, dict) and "concat" in v else None for v in map(_value, values)]
+    known = [one for one in tuples if one and len(one) == len(parts)]
     for index, part in enumerate(parts):
-        for condition in _conditions(part, [row[index] for row in known]):
-            yield replace(condition, partial=condition.partial or len(known) < len(rows))
-    yield ALWAYS if len(rows) == 1 else UNKNOWN
+        for condition in _conditions(part, [one[index] for one in known]):
+            yield replace(condition, partial=condition.partial or len(known) < len(tuples))
+    yield ALWAYS if len(tuples) == 1 else UNKNOWN
 
 
 def _one_of(what: What, values: list[Json], known: Mapping[str, str]) -> Condition:

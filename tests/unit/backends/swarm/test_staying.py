@@ -37,7 +37,7 @@ def test_of_a_swarm_that_was_there_before_only_hosts_in_use_stay():
     ("hosts", "said"),
     [
         (("host1", "host2"), "the swarm has no leader, so nobody knows what users have in it"),
-        (("host3",), "host3 can't tell what users have in the swarm: none of its managers answers"),
+        (("host3",), "host3 can't find out what users have in the swarm: none of its managers answers"),
     ],
 )
 def test_a_swarm_that_nobody_can_look_into_is_left_alone(hosts, said):

@@ -81,21 +81,14 @@ def _lasting(backup: Backup) -> dict[str, bytes]:
 def _engines_run(live: Live) -> Iterator[Finding]:
     for name, host in live.facts.hosts.items():
         if not host.running:
-            yield error(
-                "restore.engine",
-                "the engine is not running",
-                host=name,
-                matters="so nobody can see which networks its containers use",
-                fix="start it: `systemctl start docker`",
-            )
+            seen, fix = "the engine is not running", "start it: `systemctl start docker`"
+            matters = "so nobody can see which networks its containers use"
         elif name not in live.carrying:
-            yield error(
-                "restore.engine",
-                "the engine has no cluster store",
-                host=name,
-                matters="restored networks would be missing on this host",
-                fix="run `fab deploy-overlay` first, then restore",
-            )
+            seen, fix = "the engine has no cluster store", "run `fab deploy-overlay` first, then restore"
+            matters = "restored networks would be missing on this host"
+        else:
+            continue
+        yield error("restore.engine", seen, matters=matters, fix=fix, host=name)
 
 
 def _version(about: About, running: str) -> Iterator[Finding]:

@@ -38,7 +38,7 @@ def whole(live: Live, places: Places) -> Iterator[Fault]:
         seen = "not all engines see each other: " + "; ".join(
             f"{name} does not see {', '.join(others)}" for name, others in missing.items()
         )
-    fix = "`fab repair` tells each engine of those it misses, without a restart"
+    fix = "`fab repair` joins the engines to each other again, without a restart"
     parted: dict[str, set[str]] = {}
     for name, others in missing.items():
         for other in others:

@@ -69,7 +69,7 @@ def _lacking_store_part(live: Live) -> list[str]:
 
 
 def registered(live: Live, places: Places) -> Iterator[Fault]:
-    """Engines of the fleet that the store does not know, and strangers that it knows. An engine whose host
+    """Engines of the fleet that the store does not know, and others that it knows. An engine whose host
     lacks the store's agent can't be known: `parts` reports that."""
     if live.records is None:
         return
@@ -82,10 +82,10 @@ def registered(live: Live, places: Places) -> Iterator[Fault]:
             matters = "engines that start don't find it; a reload of the engine stops its registration"
             fix, steps = restart_step(live, host, seen, engine)
             yield Fault(error("nodes.missing", seen, matters=matters, fix=fix, host=host), steps)
-    for stranger in sorted(known - {*live.vteps.values(), *live.chosen.values()}):
-        seen = f"an engine at {stranger} is registered in the store and not in the inventory"
+    for address in sorted(known - {*live.vteps.values(), *live.chosen.values()}):
+        seen = f"an engine at {address} is registered in the store and not in the inventory"
         fix = "add it to the inventory. If it was removed while it was off, and is back, run "
-        fix += f"`fab remove-host {stranger}`"
+        fix += f"`fab remove-host {address}`"
         yield Fault(warning("nodes.strangers", seen, fix=fix))
 
 

@@ -145,13 +145,8 @@ def _only_two(cluster: StoreCluster) -> Iterator[Finding]:
 def _stopped_engines(facts: FleetFacts) -> Iterator[Finding]:
     for name, host in facts.hosts.items():
         if not host.running:
-            yield error(
-                "upgrade.engine",
-                "the engine is not running",
-                host=name,
-                matters="the agent there would keep the old image",
-                fix="start it: `systemctl start docker`",
-            )
+            matters, fix = "the agent there would keep the old image", "start it: `systemctl start docker`"
+            yield error("upgrade.engine", "the engine is not running", matters=matters, fix=fix, host=name)
 
 
 def _undeployed_changes(facts: FleetFacts, cluster: StoreCluster) -> Iterator[Finding]:
