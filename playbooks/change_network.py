@@ -30,7 +30,7 @@ def change_network(
     """
     Make the overlay again with another subnet or MTU, and prove it.
 
-    Example: fab runbook.change-network --subnet 10.212.0.0/16 -H host1,host2
+    Example: fab runbook.change-network --subnet 10.212.0.0/16
     """
     runbook.follow(
         [

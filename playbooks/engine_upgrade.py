@@ -35,6 +35,6 @@ def engine_upgrade(
     """
     Upgrade one engine at a time, and prove the overlay after each.
 
-    Example: fab runbook.engine-upgrade --to 20.10.24 --by 'apt-get install -y docker.io' -H host1,host2
+    Example: fab runbook.engine-upgrade --to 28 --by 'sh /root/upgrade.sh'
     """
     runbook.upgrade_engines(c, to, by, inventory, yes=yes, dry_run=dry_run)

@@ -27,7 +27,7 @@ def take_everything_away(
     """
     Remove the overlay from all hosts, and check again.
 
-    Example: fab runbook.take-everything-away --backup store.tar -H host1,host2
+    Example: fab runbook.take-everything-away --backup store.tar
     """
 
     def destroy() -> None:

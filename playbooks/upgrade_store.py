@@ -29,7 +29,7 @@ def upgrade_store(
     """
     Upgrade the store server by server, and prove the overlay.
 
-    Example: fab runbook.upgrade-store --image hashicorp/consul:1.16.6 -H host1,host2,host3
+    Example: fab runbook.upgrade-store --image hashicorp/consul:1.16.6
     """
     runbook.follow(
         [

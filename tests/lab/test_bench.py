@@ -53,7 +53,7 @@ def test_a_closed_underlay_and_a_broken_overlay_are_told(deployed):
     two = ("bench-overlay", "-H", "host1,host2", "--seconds", "0.1")
     closed = deployed.fab(*two).ok()
     assert "not measured: underlay, host1 -> host2: TCP port " in closed.out
-    assert "  --port NAMES a port that the hosts' firewalls let through\n" in closed.out
+    assert "  --port names a port that the hosts' firewalls let through\n" in closed.out
     deployed.drop("host2", "udp", 4789, "host1")
     broken = deployed.fab(*two)
     assert broken.status == 1

@@ -58,7 +58,7 @@ def _write_rest(
     """Returns the errors of the files that can't be written."""
     if not pending.files:
         return []
-    # Here, and not above: a run that has written its reports need not wait for these imports.
+    # Imported late: a run that has written its reports need not wait for these imports.
     from overweave.cli.report import no_result
     from overweave.remote.lock import Locked
 

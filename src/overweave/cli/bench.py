@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from overweave.cli.report import bench_data, bench_text, tuning_text
+from overweave.cli.report import bench_data, bench_text
 from overweave.core.errors import UsageError
 from overweave.overlay.bench.figures import Benchmark
 from overweave.overlay.bench.measure import Wanted
@@ -30,7 +30,7 @@ PORTS = (0, 65535)
         "all-pairs": "measure every pair, not only the first 5 rounds",
         "tune": "try offloads, GRO and queue lengths of the hosts' interfaces, and keep what helps",
         "untune": "undo what --tune has kept, and measure nothing",
-        "dry-run": "with --tune or --untune: print the plan and end",
+        "dry-run": "with --tune or --untune: print the plan, and change nothing",
         "yes": "don't ask before --tune changes interfaces",
     },
 )
@@ -93,7 +93,7 @@ def _tune(run: Run, bench: Bench) -> None:
         _conclude(run, before)
     trials = [bench.tune(kind, steps) for kind, steps in settings.items()]
     after = bench.measure(settings) if any(trial.kept for trial in trials) else before
-    run.show(tuning_text.tuning(before, trials, after), bench_data.tuning(before, trials, after))
+    run.show(bench_text.tuning(before, trials, after), bench_data.tuning(before, trials, after))
     exit_unless(not after.failed)
 
 

@@ -34,8 +34,8 @@ class Entry(TypedDict):
 
 
 class Listed(ClusterTask):
-    """Stands for a task whose module is not imported. It has options only if the command line ``names`` it,
-    because Invoke copies all options of all tasks several times."""
+    """A placeholder for a task whose module is not imported. It has options only if the command line
+    ``names`` it, because Invoke copies all options of all tasks several times."""
 
     def __init__(self, entry: Entry, load: Callable[[], Collection], *, names: bool) -> None:
         def body(c: object) -> None: ...

@@ -32,7 +32,7 @@ def hosts(words: Sequence[str]) -> list[str]:
 
 def _host_names(file: str | None) -> list[str]:
     """Names of the hosts in the inventory that a command would use."""
-    # Here, and not above: only hosts need YAML.
+    # Imported late: only hosts need YAML.
     from overweave.inventory.host_names import host_names
 
     try:

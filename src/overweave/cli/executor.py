@@ -21,7 +21,6 @@ from invoke.parser.argument import Argument
 from invoke.tasks import Call, Task
 
 from overweave.core.errors import Interrupted, OverweaveError, UsageError
-from overweave.core.printable import lines
 from overweave.core.wording import comma_list
 
 from . import called_as
@@ -57,7 +56,7 @@ class FleetCall(Call):
 
 OUTPUT = {
     "quiet": "show only the result and errors, no progress",
-    "verbose": "also every command on a host and how it ended, and in plans what changes in files",
+    "verbose": "also show each command on a host with its exit code, and diffs of files in plans",
     "no-color": "no colour; the same as NO_COLOR in the environment",
 }
 """Options of every cluster task."""
@@ -258,5 +257,4 @@ class FleetExecutor(Executor):  # type: ignore[misc]
 
 
 def _with_notes(message: str, error: BaseException) -> str:
-    """An error's message with its notes, safe to print: much of it may come from hosts."""
-    return called_as.own(lines("\n".join(filter(None, [message, *getattr(error, "__notes__", ())]))))
+    return called_as.for_stderr("\n".join(filter(None, [message, *getattr(error, "__notes__", ())])))

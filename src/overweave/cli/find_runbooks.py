@@ -33,10 +33,6 @@ IMPORTS_US = re.compile(rb"^[ \t]*(?:from|import)[ \t]+overweave\b", re.MULTILIN
 
 
 def find(folder: Path) -> Collection:
-    """A collection ``runbook`` with the tasks of all runbooks in ``folder``; empty if there are none.
-
-    A runbook that can't be loaded is in it, too, and says why when it is called.
-    """
     return load(modules(folder))
 
 
@@ -46,7 +42,8 @@ def modules(folder: Path) -> list[Path]:
 
 
 def load(paths: Iterable[Path]) -> Collection:
-    """`find`, for these files."""
+    """A collection ``runbook`` with the tasks of all runbooks among these files. A runbook that can't be
+    loaded is in it, too, and says why when it is called."""
     collection = Collection("runbook")
     broken: dict[str, UsageError] = {}
     for path in paths:
@@ -91,7 +88,7 @@ def runbooks(source: bytes, stem: str) -> list[str]:
 
 
 class Broken(ClusterTask):
-    """Stands for a runbook that can't be loaded, and raises the reason when it is called."""
+    """A placeholder for a runbook that can't be loaded. It raises the reason when it is called."""
 
     def __init__(self, name: str, why: UsageError) -> None:
         def call(c: fabric.Connection) -> None:

@@ -22,7 +22,7 @@ def help_topic(words: Sequence[str], tasks: Collection[str]) -> str | None:
 
 
 def usual(words: Sequence[str], tasks: Collection[str]) -> list[str]:
-    """Lets ``--json`` without a file mean standard output, ``-q`` stand before the task, and ``-H``
+    """Lets ``--json`` without a file mean standard output, ``-q`` come before the task, and ``-H``
     anywhere."""
     first = next((at for at, word in enumerate(words) if word in tasks), 0)
     early = [word for word in words[:first] if word in OUTPUT]

@@ -23,8 +23,8 @@ FILE = "inventory/overweave.yml"
 @cluster_task(
     section=Section.INVENTORY,
     help={
-        "to": f"where it is written (default: {FILE}); - for stdout",
-        "replace": "also where that is there already",
+        "to": f"the file to write (default: {FILE}); - for stdout",
+        "replace": "overwrite an existing file",
         "dry-run": "print it, and write nothing",
     },
 )
@@ -37,7 +37,7 @@ def init(
     accept_new_host_keys: bool = False,
 ) -> None:
     """
-    Write a commented inventory from what the hosts are.
+    Write a commented inventory for existing hosts.
 
     Gathers facts on engines, addresses and networks, and changes nothing on the hosts. Each line has a
     comment: settings that you gave are active, defaults are commented out with their value on these hosts.
@@ -83,7 +83,7 @@ def init(
 )
 def show_inventory(c: FleetContext, inventory: str | None = None, json: str | None = None) -> None:
     """
-    Show how an inventory is understood, and contact no host.
+    Show how an inventory is read, without contacting a host.
 
     Takes all that --inventory takes: Overweave's own, Ansible's, ssh's and Docker's, or a list of hosts. -H
     chooses some of them. What the inventory does not say is left out.

@@ -10,7 +10,6 @@ from ipaddress import IPv4Address
 from pathlib import Path
 
 from invoke.exceptions import Exit
-from rich.table import Table
 
 from overweave.cli.report import terminal
 from overweave.core.errors import UsageError
@@ -23,7 +22,7 @@ from overweave.lab.recipe import DEFAULT, RECIPES
 from .executor import FleetContext, cluster_task
 from .progress import Progress
 
-NAME = {"name": "of the lab; several can run side by side (default: lab)"}
+NAME = {"name": "name of the lab; several can run side by side (default: lab)"}
 
 
 def inventory_path(name: str) -> Path:
@@ -31,7 +30,7 @@ def inventory_path(name: str) -> Path:
     return Path("inventory") / ("lab.yml" if name == "lab" else f"lab-{name}.yml")
 
 
-CHOSEN = {"name": "of the lab (default: the one whose inventory $OVERWEAVE_INVENTORY names, else lab)"}
+CHOSEN = {"name": "name of the lab (default: the one whose inventory $OVERWEAVE_INVENTORY names, else lab)"}
 
 
 def _choose_lab(name: str) -> Lab:
@@ -45,7 +44,7 @@ def _choose_lab(name: str) -> Lab:
     help=NAME
     | {
         "engine": f"{', '.join(RECIPES)}; several with commas, which hosts take in turn (default: {DEFAULT})",
-        "hosts": "how many (default: as many as there are, else 3, or one for each engine)",
+        "hosts": "number of hosts (default: as many as there are, else 3, or one for each engine)",
         "subnet": "IPv4 range of its network (default: the next free one of 10.96.0.0/16)",
         "behind-nat": "how many hosts, the last ones, have a router of their own that lets only ssh in",
     },
@@ -92,9 +91,7 @@ def list_(c: FleetContext) -> None:
     if not labs:
         terminal.console().print("no lab is running; `fab lab.up --hosts 3` starts one")
         return
-    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
-    for column in ("lab", "host", "engine", "address", "power"):
-        table.add_column(column)
+    table = terminal.plain_table("lab", "host", "engine", "address", "power")
     for lab in labs:
         for host in lab.hosts:
             address = f"{host.address} (its router)" if host.behind_nat else host.address
@@ -102,7 +99,7 @@ def list_(c: FleetContext) -> None:
     terminal.console().print(table)
 
 
-@cluster_task(name="run", help=CHOSEN | {"host": "of the lab"})
+@cluster_task(name="run", help=CHOSEN | {"host": "a host of the lab"})
 def run_(c: FleetContext, host: str, name: str = "") -> None:
     """
     Run a command as root on a lab host.
@@ -133,7 +130,7 @@ def down(c: FleetContext, name: str = "lab") -> None:
 
 @cluster_task(
     help={
-        "suite": f"of Debian: {', '.join(BOXES)}",
+        "suite": f"release of Debian: {', '.join(BOXES)}",
         "mirror": "address of a mirror of Debian, of which the box has the suite without its updates",
     },
 )
@@ -181,16 +178,16 @@ def _read_address(text: str, lab: Lab) -> str:
 @cluster_task(
     help=CHOSEN
     | {
-        "host": "of the lab",
+        "host": "a host of the lab",
         "kill-engine": "SIGKILL the engine: systemd starts it again",
-        "power-off": "at once, without a sync",
+        "power-off": "cut the power at once, without a sync",
         "power-on": "boot it again",
-        "drop": "all packets from and to a port, as in udp/4789",
+        "drop": "drop all packets from and to a port, as in udp/4789",
         "peer": "with --drop: only those from and to this host or address",
-        "cut": "drop all from and to this host or address, or several with commas",
-        "loss": "per cent of the packets that leave the host",
-        "delay": "of the packets that leave the host, in milliseconds",
-        "mtu": "of the host's eth0, in bytes",
+        "cut": "drop all packets from and to this host or address, or several with commas",
+        "loss": "lose this percentage of outgoing packets",
+        "delay": "delay outgoing packets by so many milliseconds",
+        "mtu": "set the MTU of the host's eth0",
         "clear": "undo drops, cuts, loss, delay and MTU",
     },
 )

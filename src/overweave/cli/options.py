@@ -24,7 +24,7 @@ INVENTORY = {
         "else inventory/overweave.yml"
     )
 }
-FLEET = INVENTORY | {"yes": "don't ask"}
+FLEET = INVENTORY | {"yes": "don't ask for confirmation"}
 WANTED = {
     "network": "name of the overlay network (default: overweave)",
     "subnet": "its IPv4 subnet, as in 10.211.0.0/16",
@@ -42,13 +42,13 @@ HELP = {
     **PROOF,
     "accept-new-host-keys": "write unknown ssh host keys to known_hosts instead of refusing them",
     "wait-lock": "seconds to wait for another run on these hosts (default: don't wait)",
-    "dry-run": "print the plan and end",
+    "dry-run": "print the plan, and change nothing",
     "from-step": "start at this step; a runbook that stops names the step to continue with",
     "check": f"only checks whose name matches this regular expression: {', '.join(NAMES)}",
     "exclude": "skip checks whose name matches this regular expression",
     "timeout": f"seconds that one check waits for an answer (default: {PATIENCE:g})",
     "repeat": "how many times to test; every time must be green (default: 1)",
-    "new-containers": "test between new containers, not those that Overweave keeps on the network",
+    "new-containers": "test between new containers instead of the anchors",
 }
 """The help of options with these names, for tasks that have no other."""
 

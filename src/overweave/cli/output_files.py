@@ -62,7 +62,7 @@ class Reports:
 
         Raises `UsageError` if a file can't be written.
         """
-        # Here, and not above: every other command would wait for these imports at its start.
+        # Imported late: every other command would wait for these imports at its start.
         from overweave.cli.report import data
         from overweave.cli.report.html import html
         from overweave.cli.report.junit import junit

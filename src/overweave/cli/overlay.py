@@ -175,7 +175,7 @@ def validate_overlay(
     packet that must not be fragmented, the FDB entries), and between their hosts. Names the cause and the
     remedy of each failure. Changes nothing. Exit code 1 if a test fails.
 
-    Example: fab validate-overlay -H host1,host2 --check 'dns|icmp' --repeat 5
+    Example: fab validate-overlay -H host1,host2 --check 'dns|icmp'
     """
     # Imported late: a deployment with nothing to do would wait for them.
     from overweave.networks.declared import run

@@ -19,7 +19,6 @@ from invoke.terminals import pty_size
 
 from overweave import __version__
 from overweave.core.errors import OverweaveError, UsageError
-from overweave.core.printable import lines
 
 from . import cache_bytecode, called_as, completion, habits, help, typos
 from .collection import collect
@@ -82,7 +81,7 @@ class Program(Fab):  # type: ignore[misc]
             self.print_columns(needed)
         print("Options:")
         self.print_columns(help.options(task))
-        print(f"`{self.binary} --help` has those of all tasks, such as -H HOSTS and -i KEY.")
+        print(f"`{self.binary} --help` lists the global options, such as -H HOSTS and -i KEY.")
 
     def create_config(self) -> None:
         with _readable():
@@ -170,7 +169,7 @@ def _readable() -> Iterator[None]:
 
 
 def _ended(error: UsageError) -> Exit:
-    return Exit(message=called_as.own(lines(f"overweave: {error}")), code=error.exit_code)
+    return Exit(message=called_as.for_stderr(f"overweave: {error}"), code=error.exit_code)
 
 
 def adopt(program: Fab) -> None:

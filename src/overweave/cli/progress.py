@@ -56,20 +56,16 @@ class Progress:
             yield
         finally:
             if file and self._timeline and any(self._timeline.lanes):
-                # Here, and not above: every other command would wait for this import at its start.
+                # Imported late: every other command would wait for this import at its start.
                 from overweave.cli.report.timeline_svg import timeline
 
                 output_files.write("timeline", file, timeline(task, self._timeline.lanes))
 
     def _show(self, host: str, what: str) -> None:
         with self._lock:
-            self._console.print(
-                Text.assemble(
-                    (f"{self.seconds:5.1f} s  ", "dim"),
-                    (f"{host:<9} " if host else "", "bold"),
-                    one_line(what, LINE),
-                )
-            )
+            clock, where = f"{self.seconds:5.1f} s  ", f"{host:<9} " if host else ""
+            line = Text.assemble((clock, "dim"), (where, "bold"), one_line(what, LINE))
+            self._console.print(terminal.Hanging(line, len(clock) + 2) if self._console.is_terminal else line)
 
     @property
     def seconds(self) -> float:

@@ -55,67 +55,6 @@ if TYPE_CHECKING:
     from .trace import trace
     from .tunnel import leave_tunnel, rotate_tunnel_keys
 
-__all__ = [
-    "FROM_STEP",
-    "GONE",
-    "Choice",
-    "Exit",
-    "FleetContext",
-    "Progress",
-    "Step",
-    "add_host",
-    "apply_networks",
-    "audit",
-    "backends",
-    "bench_overlay",
-    "change_network",
-    "cluster_task",
-    "confirm",
-    "deploy_overlay",
-    "destroy_overlay",
-    "doctor",
-    "follow",
-    "leave_store",
-    "leave_tunnel",
-    "migrate",
-    "networks",
-    "one_by_one",
-    "outcome",
-    "preflight",
-    "prove",
-    "prove_services",
-    "recover_quorum",
-    "recover_swarm",
-    "remove_host",
-    "repair",
-    "replace_address",
-    "replace_host",
-    "restart_engines",
-    "rotate_certificates",
-    "rotate_gossip_key",
-    "rotate_join_tokens",
-    "rotate_tunnel_keys",
-    "rotate_unlock_key",
-    "session",
-    "show",
-    "status",
-    "store_add_server",
-    "store_backup",
-    "store_backups",
-    "store_rebuild",
-    "store_recover_quorum",
-    "store_remove_server",
-    "store_replace_server",
-    "store_restore",
-    "store_status",
-    "store_upgrade",
-    "swarm_unlock_key",
-    "trace",
-    "unlock_swarm",
-    "upgrade_engines",
-    "validate_overlay",
-    "wait_for_engines",
-]
 
 FROM_STEP = {"from-step": HELP["from-step"]}
 _HELPERS = {
@@ -133,10 +72,9 @@ if not TYPE_CHECKING:  # mypy would accept any name
 
     def __getattr__(name: str) -> object:
         """Imports a task when a step uses it. Listing a runbook needs none, and running one only a few."""
-        if name in __all__:
-            for module, names in (*_HELPERS.items(), *catalogue.modules().items()):
-                if name in names or name.replace("_", "-") in names:
-                    return getattr(import_module(f".{module}", __package__), name)
+        for module, names in (*_HELPERS.items(), *catalogue.modules().items()):
+            if module != "lab" and (name in names or name.replace("_", "-") in names):
+                return getattr(import_module(f".{module}", __package__), name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 

@@ -21,7 +21,6 @@ from overweave.cli.report import terminal
 from overweave.core.errors import ConnectionProblem, OverweaveError, Refused, UsageError
 from overweave.core.model import Fleet, Host
 from overweave.core.not_asked import unanswered
-from overweave.core.printable import lines
 from overweave.core.protocols import Record
 
 from . import called_as, output_files
@@ -170,7 +169,7 @@ def confirm(question: str, *, yes: bool, otherwise: str = "nothing was changed")
 def confirmed(question: str) -> bool:
     """Ask somebody at a terminal."""
     # Standard output may be JSON for a program.
-    sys.stderr.write(called_as.own(lines(f"{question} [y/N] ")))
+    sys.stderr.write(called_as.for_stderr(f"{question} [y/N]") + " ")
     sys.stderr.flush()
     try:
         return input().strip().lower() in ("y", "yes")

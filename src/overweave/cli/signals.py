@@ -1,7 +1,7 @@
 """Turns Ctrl-C and SIGTERM into a `KeyboardInterrupt`, at a place where that leaves no lock held.
 
 Python raises it wherever the main thread is. paramiko takes its locks before the `try` that releases them, so
-the connection could hang for ever, just when changes have to be taken back over it.
+the connection could hang for ever, just when changes have to be rolled back over it.
 """
 
 from __future__ import annotations

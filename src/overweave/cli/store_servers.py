@@ -111,7 +111,7 @@ def store_upgrade(c: FleetContext, image: str = "", options: Options = CHANGING)
     gets its old image back, and the upgrade stops there; run the same command to continue. No engine
     restarts.
 
-    Example: fab store-upgrade --image hashicorp/consul:1.16.6 -H host1,host2,host3
+    Example: fab store-upgrade --image hashicorp/consul:1.16.6
     """
 
     def keep(before: Backup) -> Path:

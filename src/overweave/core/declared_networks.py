@@ -10,7 +10,6 @@ LABEL = "io.overweave.network"
 """Marks networks that Overweave created from an inventory's list. It never removes others."""
 
 OVERLAY, BRIDGE, MACVLAN, IPVLAN = "overlay", "bridge", "macvlan", "ipvlan"
-DRIVERS = (OVERLAY, BRIDGE, MACVLAN, IPVLAN)
 ON_PARENT = (MACVLAN, IPVLAN)
 """Drivers that put a network on an interface of each host, so that all hosts share one wire."""
 DEFAULT_MODES = {MACVLAN: "bridge", IPVLAN: "l2"}

@@ -27,7 +27,7 @@ def without_port(endpoint: str) -> str:
 
 
 def vxlan_overhead(address: str) -> int:
-    """Bytes that VXLAN adds to each packet of a container, on its way to a host at this address."""
+    """Bytes that VXLAN adds to each packet of a container, if it goes to a host at this address."""
     return VXLAN_OVERHEAD + (IPV6_HEADER_EXTRA if is_ipv6(address) else 0)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from .errors import ConnectionProblem, EngineSilent, FleetError, OverweaveError, Unreachable
@@ -63,7 +63,7 @@ def unanswered(error: OverweaveError) -> dict[str, OverweaveError]:
     """The hosts that don't answer according to an error, each with its own error."""
     return {
         problem.host: problem
-        for problem in _each(error)
+        for problem in (error.failures if isinstance(error, FleetError) else (error,))
         if isinstance(problem, ConnectionProblem | EngineSilent) and problem.host
     }
 
@@ -94,7 +94,3 @@ def all_needed(outcome: Outcome[str, None]) -> None:
                 ),
             ]
         raise
-
-
-def _each(error: OverweaveError) -> Iterable[OverweaveError]:
-    return error.failures if isinstance(error, FleetError) else (error,)

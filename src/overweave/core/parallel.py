@@ -21,7 +21,7 @@ WIDTH = 32
 nothing."""
 PAIRS_AT_ONCE, MOST_TURNS = 650, 16
 SOON_SECONDS = 2.0
-"""After Ctrl-C, the user is told about work that takes longer than this to end."""
+"""After Ctrl-C, work that takes longer than this to end is reported."""
 ENDING_SECONDS = 30.0
 """The longest that work may take to end after Ctrl-C. Hosts undo unfinished changes by themselves."""
 
@@ -108,19 +108,15 @@ def each(
         cancel.set()
         _end(begun, cancel, ending_seconds)
         raise Interrupted("interrupted") from None
-    values: dict[K, V] = {}
-    errors: dict[K, OverweaveError] = {}
+    outcome = Outcome[K, V]({}, {})
     for key, future in futures.items():
-        error = future.exception()
-        if isinstance(error, Interrupted):
-            raise error
-        if isinstance(error, OverweaveError):
-            errors[key] = error
-        elif error is not None:
-            raise error
-        else:
-            values[key] = future.result()
-    return Outcome(values, errors)
+        try:
+            outcome.values[key] = future.result()
+        except Interrupted:
+            raise
+        except OverweaveError as e:
+            outcome.errors[key] = e
+    return outcome
 
 
 def width_among(hosts: int) -> int:

@@ -39,7 +39,7 @@ class Record:
 
 
 STEP_DONE = "the step is done"
-"""The outcome of a `Record` that stands for a whole step of a plan."""
+"""The outcome of a `Record` for a whole step of a plan."""
 Recorder = Callable[[Record], None]
 """Called for everything that is sent to a host, by many threads. Must not raise."""
 
@@ -97,8 +97,8 @@ class EngineReader(Protocol):
         """The nodes of its swarm. Raises `EngineError` (503) if it is no manager, or there is no leader."""
 
     def cluster(self) -> Json:
-        """Its swarm itself: the specification, its version, the authority of its certificates; without what
-        lets others in. Raises as `nodes`."""
+        """Its swarm itself: the specification, its version, its CA; without the join
+        tokens. Raises as `nodes`."""
 
     def services(self) -> list[Json]:
         """The services of its swarm. Raises as `nodes`."""

@@ -10,7 +10,6 @@ import re
 import shlex
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 from shutil import which
@@ -20,7 +19,7 @@ from overweave.core.errors import InventoryError
 from overweave.core.printable import one_line
 
 from .fields import read_number
-from .plain import Plain
+from .plain import Plain, Reading
 from .ssh_settings import settings_of
 
 PROGRAM = "ansible-inventory"
@@ -50,30 +49,14 @@ REASON = re.compile(r".*ailed to parse .*? plugin: (?:Failed to parse inventory:
 """How Ansible begins to explain why it can't read an inventory."""
 
 
-@dataclass
-class AnsibleHosts:
-    """``unusable`` says why some hosts can't be used, and ``left_out`` why some are not part of the fleet."""
-
-    hosts: dict[str, dict[str, Any]] = field(default_factory=dict)
-    groups: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    unusable: dict[str, InventoryError] = field(default_factory=dict)
-    left_out: dict[str, InventoryError] = field(default_factory=dict)
-
-
-def is_list(value: object) -> bool:
+def is_list(value: dict[str, object]) -> bool:
     """Whether a value is the output of `ansible-inventory --list` or of an inventory script."""
-    if not isinstance(value, dict) or not value:
-        return False
     return "_meta" in value or _are_groups(value, list)
 
 
-def is_source(value: object) -> bool:
+def is_source(value: dict[str, object]) -> bool:
     """Whether the value of a YAML file is an inventory for Ansible: groups, or the settings of a plugin."""
-    return (
-        isinstance(value, dict)
-        and bool(value)
-        and (_are_groups(value, dict) or isinstance(value.get("plugin"), str))
-    )
+    return _are_groups(value, dict) or isinstance(value.get("plugin"), str)
 
 
 def is_ini(text: str) -> bool:
@@ -163,18 +146,18 @@ def _environment(path: Path) -> dict[str, str]:
     return environment
 
 
-def hosts_of(data: Mapping[str, Any]) -> AnsibleHosts:
+def hosts_of(data: Mapping[str, Any]) -> Reading:
     """The hosts in the output of `ansible-inventory --list`, with the keys of an inventory."""
     meta = _as_mapping(data.get("_meta"))
     groups = {name: _as_group(value) for name, value in data.items() if name != "_meta"}
     of_hosts = _as_mapping(meta.get("hostvars"))
-    if "all" not in groups:
-        groups["all"] = {"hosts": [*of_hosts], "children": [*groups]}
-    names = _members(groups, OURS if OURS in groups else "all")
+    groups.setdefault("all", {"hosts": [*of_hosts], "children": [*groups]})
     inherited = _group_variables(groups)
     marked = {mark: set(_members(groups, f"{OURS}_{mark}")) for mark in MARKS}
-    ansible_hosts = AnsibleHosts()
-    for name in names:
+    hosts: dict[str, dict[str, Any]] = {}
+    unusable: dict[str, InventoryError] = {}
+    left_out: dict[str, InventoryError] = {}
+    for name in _members(groups, OURS if OURS in groups else "all"):
         variables = {**inherited.get(name, {}), **_as_mapping(of_hosts.get(name))}
         where = f"hosts.{name}"
         try:
@@ -182,17 +165,14 @@ def hosts_of(data: Mapping[str, Any]) -> AnsibleHosts:
             if error := _not_by_ssh(where, variables):
                 # Many inventories list the machine that Ansible itself runs on. It is in no fleet.
                 local = str(variables.get("ansible_connection")).endswith("local")
-                (ansible_hosts.left_out if local else ansible_hosts.unusable)[name] = error
-                continue
-            ansible_hosts.hosts[name] = _ssh_settings(where, variables)
+                (left_out if local else unusable)[name] = error
+            else:
+                marks = {mark: True for mark, members in marked.items() if name in members}
+                hosts[name] = _ssh_settings(where, variables) | marks
         except InventoryError as e:
-            ansible_hosts.unusable[name] = e
-            continue
-        ansible_hosts.hosts[name] |= {mark: True for mark, hosts in marked.items() if name in hosts}
-    ansible_hosts.groups = _Members(
-        groups, frozenset(ansible_hosts.hosts.keys() | ansible_hosts.unusable.keys())
-    )
-    return ansible_hosts
+            unusable[name] = e
+    members = _Members(groups, frozenset(hosts.keys() | unusable.keys()))
+    return Reading("an Ansible inventory", {"hosts": hosts}, members, unusable, left_out)
 
 
 def _not_by_ssh(where: str, variables: Mapping[str, Any]) -> InventoryError | None:

@@ -138,20 +138,15 @@ def _refuse_own_store_settings(hosts: Sequence[Host], wanted: GivenStore) -> Non
     if not wanted.external:
         return
     ours = {"servers", "options", "backup", "image", "port", "tls", "run_as"}
-    misplaced = sorted(wanted.model_fields_set & ours)
-    for name in misplaced:
+    misplaced = {f"store.{name}": name for name in sorted(wanted.model_fields_set & ours)}
+    misplaced |= {f"hosts.{host.name}.store": "store: true" for host in hosts if host.store}
+    for where, key in misplaced.items():
         hint = (
             "write the port after the address: HOST:PORT"
-            if name == "port"
-            else f"remove `{name}`, or `external`"
+            if key == "port"
+            else f"remove `{key}`, or `external`"
         )
-        raise InventoryError(f"store.{name}", "is not for a store that somebody else runs", hint=hint)
-    if marked := [host.name for host in hosts if host.store]:
-        raise InventoryError(
-            f"hosts.{marked[0]}.store",
-            "is not for a store that somebody else runs",
-            hint="remove `store: true`, or `external`",
-        )
+        raise InventoryError(where, "is not for a store that somebody else runs", hint=hint)
 
 
 def _refuse_other_backends(hosts: Sequence[Host], wanted: GivenInventory) -> None:

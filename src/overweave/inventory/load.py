@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import gc
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -19,9 +19,12 @@ from .build import build_fleet
 from .decode import bytes_of, decode_text
 from .fields import read_host_name
 from .hosts_option import choose_hosts
-from .recognise import Reading, read_inventory
+from .plain import Reading
+from .recognise import read_inventory
 from .schema import GivenHost, GivenInventory, first_error
 from .yaml_text import line_of
+
+Hosts = Mapping[str, Mapping[str, Any]]
 
 
 @dataclass(frozen=True)
@@ -44,9 +47,24 @@ class Inventory:
         )
 
 
-def read_file(path: Path) -> Inventory:
-    """Read an inventory. Relative paths in it start at its own folder. Raises `InventoryError`."""
-    return _read_path(path, lambda data: data)
+def read_file(path: Path, known: Hosts | None = None) -> Inventory:
+    """Read an inventory. Relative paths in it start at its own folder. Raises `InventoryError`.
+
+    ``known`` says how ssh reaches the hosts. The file then has everything else that is wanted, of all of them
+    or some, and needs no list of hosts.
+    """
+    with _errors_from(str(path)):
+        if path.is_dir():
+            reading, text = read_inventory(ansible.list_inventory(path)), ""
+        else:
+            text = decode_text(bytes_of(path))
+            reading = read_inventory(text, path)
+        try:
+            return _inventory(reading, path.parent, known)
+        except InventoryError as e:
+            if e.where and reading.is_own and (line := line_of(text, e.where)):
+                raise InventoryError("", f"line {line}: {e.message}", hint=e.hint) from e
+            raise
 
 
 def load_fleet(path: Path) -> Fleet:
@@ -57,14 +75,11 @@ def load_fleet(path: Path) -> Fleet:
         return inventory.choose(())
 
 
-def load_beside(path: Path, hosts: Mapping[str, Mapping[str, Any]]) -> Fleet:
-    """Like `load_fleet`, for hosts that we already know how to reach by ssh. The file has everything else
-    that is wanted, of all of these hosts or some, and needs no list of hosts."""
-    inventory = _read_path(path, lambda data: _with_known_hosts(data, hosts))
-    return inventory.choose(())
+def load_beside(path: Path, hosts: Hosts) -> Fleet:
+    return read_file(path, hosts).choose(())
 
 
-def of_hosts(hosts: Mapping[str, Mapping[str, Any]]) -> Fleet:
+def of_hosts(hosts: Hosts) -> Fleet:
     """A fleet of hosts that we already know how to reach, with nothing else that is wanted."""
     return build_fleet(_validated({"hosts": hosts}), Path())
 
@@ -80,7 +95,7 @@ def parse_fleet(text: str, folder: Path = Path()) -> Fleet:
     return _inventory(read_inventory(text), folder).choose(())
 
 
-def _with_known_hosts(data: Mapping[str, Any], hosts: Mapping[str, Mapping[str, Any]]) -> Mapping[str, Any]:
+def _with_known_hosts(data: Mapping[str, Any], hosts: Hosts) -> Mapping[str, Any]:
     described_hosts = data.get("hosts") or {}
     if isinstance(described_hosts, list) and all(isinstance(name, str) for name in described_hosts):
         described_hosts = dict.fromkeys(described_hosts)
@@ -98,21 +113,6 @@ def _with_known_hosts(data: Mapping[str, Any], hosts: Mapping[str, Mapping[str, 
     return {**data, "hosts": merged}
 
 
-def _read_path(path: Path, complete: Callable[[Mapping[str, Any]], Mapping[str, Any]]) -> Inventory:
-    with _errors_from(str(path)):
-        if path.is_dir():
-            reading, text = read_inventory(ansible.list_inventory(path)), ""
-        else:
-            text = decode_text(bytes_of(path))
-            reading = read_inventory(text, path)
-        try:
-            return _inventory(reading, path.parent, complete)
-        except InventoryError as e:
-            if e.where and reading.is_own and (line := line_of(text, e.where)):
-                raise InventoryError("", f"line {line}: {e.message}", hint=e.hint) from e
-            raise
-
-
 @contextmanager
 def _errors_from(source: str) -> Iterator[None]:
     """Errors in this block begin with the name of the source."""
@@ -128,18 +128,14 @@ def _errors_from(source: str) -> Iterator[None]:
             gc.enable()
 
 
-def _inventory(
-    reading: Reading,
-    folder: Path,
-    complete: Callable[[Mapping[str, Any]], Mapping[str, Any]] = lambda data: data,
-) -> Inventory:
+def _inventory(reading: Reading, folder: Path, known: Hosts | None = None) -> Inventory:
     data, unusable = reading.data, dict(reading.unusable)
     if not reading.is_own and isinstance(hosts := data["hosts"], dict):
         data = {"hosts": _validate_hosts(hosts, unusable)}
         if not data["hosts"]:
             for error in (*unusable.values(), *reading.left_out.values()):
                 raise error
-    content = _validated(complete(data))
+    content = _validated(data if known is None else _with_known_hosts(data, known))
     fleet = build_fleet(content, folder)
     if reading.ssh_config:
         hosts = (

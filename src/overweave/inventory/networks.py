@@ -173,19 +173,14 @@ def only_in_swarm(path: str) -> InventoryError:
 
 def _refuse_other_drivers(at: str, network: GivenNetwork, fleet: Fleet) -> None:
     """Refuses keys that do not apply to the driver, and options that have a key of their own."""
-    set_ = network.model_fields_set
     only: dict[str, tuple[tuple[str, ...], str]] = {
-        "parent": (ON_PARENT, "macvlan and ipvlan"),
-        "parents": (ON_PARENT, "macvlan and ipvlan"),
-        "vlan": (ON_PARENT, "macvlan and ipvlan"),
-        "mode": (ON_PARENT, "macvlan and ipvlan"),
-        "shim": (ON_PARENT, "macvlan and ipvlan"),
+        **dict.fromkeys(("parent", "parents", "vlan", "mode", "shim"), (ON_PARENT, "macvlan and ipvlan")),
         "mtu": ((OVERLAY, BRIDGE), "overlay and bridge: others have their parent's"),
         "attachable": ((OVERLAY,), "overlay"),
         "encrypted": ((OVERLAY,), "overlay"),
     }
     for key, (drivers, meant) in only.items():
-        if key in set_ and network.driver not in drivers:
+        if key in network.model_fields_set and network.driver not in drivers:
             raise InventoryError(
                 f"{at}.{key}", f"is for {meant}", hint=f"remove it, or change `driver: {network.driver}`"
             )
@@ -235,10 +230,7 @@ def _cut_subnet(at: str, wanted: GivenSubnet, network: GivenNetwork, hosts: Sequ
     gateway = wanted.gateway or next(iter(wanted.subnet.hosts()))
     inside = {f"{at}.gateway": gateway, **{f"{at}.reserved.{n}": a for n, a in wanted.reserved.items()}}
     for where, address in inside.items():
-        if address not in wanted.subnet or address in (
-            wanted.subnet.network_address,
-            wanted.subnet.broadcast_address,
-        ):
+        if not wanted.subnet.network_address < address < wanted.subnet.broadcast_address:
             raise InventoryError(where, f"{address} is no address of a host in {wanted.subnet}")
     for name, address in wanted.reserved.items():
         if address == gateway:
@@ -252,7 +244,7 @@ def _cut_subnet(at: str, wanted: GivenSubnet, network: GivenNetwork, hosts: Sequ
                     f"{at}.{key}", "is for macvlan and ipvlan, whose engines share a subnet", hint="remove it"
                 )
         same = dict.fromkeys(hosts, wanted.range) if wanted.range else {}
-        return Subnet(wanted.subnet, gateway, {h: r for h, r in same.items() if r}, wanted.reserved)
+        return Subnet(wanted.subnet, gateway, same, wanted.reserved)
     refuse_unknown(f"{at}.ranges", wanted.ranges, hosts)
     try:
         if len(hosts) == 1 and not wanted.slots and not wanted.ranges:
@@ -264,8 +256,7 @@ def _cut_subnet(at: str, wanted: GivenSubnet, network: GivenNetwork, hosts: Sequ
         if network.shim and wanted.subnet in parts.values():
             raise ValueError("a shim needs a part of the subnet: give `range` or `slots`")
         taken = (gateway, *wanted.reserved.values())
-        # Reserved even if nobody asks for a shim yet: an existing network can't be told to keep an address
-        # free.
+        # Reserved even if nobody asks for a shim yet: an existing network can't reserve an address later.
         kept = parts if network.shim else address_ranges.with_room(wanted.subnet, parts, taken)
         shims = {h: address_ranges.last_usable(wanted.subnet, p, taken) for h, p in kept.items()}
     except ValueError as e:

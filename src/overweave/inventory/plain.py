@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
 
 from overweave.core.errors import InventoryError
 
@@ -12,6 +15,7 @@ OCTET = r"(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)"
 FOUR_NUMBERS = r"\d+(?:\.\d+){3}"
 PLAIN_HOST = re.compile(rf"{OCTET}(?:\.{OCTET}){{3}}|(?!{FOUR_NUMBERS}\Z)[A-Za-z0-9][A-Za-z0-9_.-]{{0,252}}")
 """Matches nearly all names of hosts, so that checking ten thousand takes no time."""
+OWN = "an Overweave inventory"
 NUMBER = re.compile(r"([+-]?\d{1,300})(?:\.0*)?")
 
 
@@ -27,3 +31,21 @@ class Plain(str):
     def __repr__(self) -> str:
         """For messages, which show numbers without quotation marks."""
         return str(self) if NUMBER.fullmatch(self) else super().__repr__()
+
+
+@dataclass(frozen=True)
+class Reading:
+    """``data`` is the mapping of an inventory, and ``format`` the name of the format. The hosts of another
+    tool's list are judged one by one: ``unusable`` says why some can't be used, ``left_out`` why some don't
+    belong to the fleet."""
+
+    format: str
+    data: Mapping[str, Any]
+    groups: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    unusable: Mapping[str, InventoryError] = field(default_factory=dict)
+    left_out: Mapping[str, InventoryError] = field(default_factory=dict)
+    ssh_config: str = ""
+
+    @property
+    def is_own(self) -> bool:
+        return self.format == OWN

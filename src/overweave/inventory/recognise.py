@@ -10,8 +10,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -21,31 +19,13 @@ from overweave.core.printable import one_line
 from . import ansible, docker_contexts, ssh_config
 from .hosts_option import expand
 from .json_text import NotJson, may_be_json, read_json
+from .plain import OWN, Reading
 from .schema import parse_address
 from .yaml_text import NotYaml, compose_yaml, values_of
 
-OWN = "an Overweave inventory"
 KEY = re.compile(r"^[ \t-]*+[\w.\"'-]+:(?:\s|$)", re.MULTILINE)
 """A line with a key, which no list of hosts has."""
 JSON = re.compile(r'\s*(?:\{\s*"|\[\s*[{"])')
-
-
-@dataclass(frozen=True)
-class Reading:
-    """``data`` is the mapping of an inventory, and ``format`` the name of the format. The hosts of another
-    tool's list are judged one by one: ``unusable`` says why some can't be used, ``left_out`` why some don't
-    belong to the fleet."""
-
-    format: str
-    data: Mapping[str, Any]
-    groups: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    unusable: Mapping[str, InventoryError] = field(default_factory=dict)
-    left_out: Mapping[str, InventoryError] = field(default_factory=dict)
-    ssh_config: str = ""
-
-    @property
-    def is_own(self) -> bool:
-        return self.format == OWN
 
 
 def read_inventory(text: str, path: Path | None = None) -> Reading:
@@ -86,14 +66,7 @@ def _read_value(value: Any, path: Path | None) -> Reading:
         return Reading("a list of hosts", {"hosts": value})
     if isinstance(value, dict) and ("hosts" not in value or "_meta" in value):
         if ansible.is_list(value):
-            ansible_hosts = ansible.hosts_of(value)
-            return Reading(
-                "an Ansible inventory",
-                {"hosts": ansible_hosts.hosts},
-                ansible_hosts.groups,
-                ansible_hosts.unusable,
-                ansible_hosts.left_out,
-            )
+            return ansible.hosts_of(value)
         if ansible.is_source(value):
             return _ask_ansible(path)
     if not isinstance(value, dict):
@@ -105,9 +78,7 @@ def _read_lines(text: str, path: Path | None) -> Reading | None:
     """Reads a text that is neither JSON nor YAML with keys. None if it is nothing that we know."""
     if ssh_config.BEGIN.search(text):
         return Reading("an ssh configuration", {"hosts": ssh_config.hosts_of(text)}, ssh_config=text)
-    if ansible.is_ini(text):
-        return _ask_ansible(path)
-    if text.startswith("#!") and path is not None:
+    if ansible.is_ini(text) or (text.startswith("#!") and path is not None):
         return _ask_ansible(path)
     docker_contexts.refuse_table(text)
     return _read_host_list(text)

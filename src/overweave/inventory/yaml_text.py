@@ -27,6 +27,7 @@ TAG_OF = {yaml.ScalarNode: f"{TAGS}str", yaml.SequenceNode: f"{TAGS}seq", yaml.M
 
 _Loader: type[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 """libyaml's is ten times as fast, but PyYAML lacks it on some systems."""
+NUMBERS_AND_FLAGS = tuple(f"{TAGS}{name}" for name in ("int", "float", "bool"))
 
 
 class _Nodes(_Loader):  # type: ignore[misc]
@@ -201,8 +202,8 @@ def lines_of(text: str, name: str) -> Lines | None:
     while last > first and (not lines[last].strip() or lines[last].lstrip().startswith("#")):
         last -= 1
     before = lines[first][: at.start_mark.column]
-    behind = "" if outdented or end.line != last else lines[last][end.column :].partition("#")[0]
-    return Lines(first + 1, last + 1, shared=bool(before.strip() or behind.strip(" \t,")))
+    after = "" if outdented or end.line != last else lines[last][end.column :].partition("#")[0]
+    return Lines(first + 1, last + 1, shared=bool(before.strip() or after.strip(" \t,")))
 
 
 def _not_yaml(text: str, error: yaml.MarkedYAMLError) -> NotYaml:
@@ -231,3 +232,16 @@ def _line(node: yaml.Node) -> int:
 def _unknown_tag(node: yaml.Node) -> InventoryError:
     tag = node.tag.replace(TAGS, "!!")
     return InventoryError("", f"line {_line(node)}: {one_line(tag, 60)} means nothing here", hint="remove it")
+
+
+def typed_text(value: str) -> str:
+    """``1.10`` is 1.1 to YAML, ``no`` is False and ``12:30`` is 750. Overweave 0.1.0 gave networks their
+    labels and options in this form, and those networks are still there."""
+    loader: Any = yaml.SafeLoader("")
+    tag = loader.resolve(yaml.ScalarNode, value, (True, False))
+    if tag not in NUMBERS_AND_FLAGS:
+        return value
+    try:
+        return str(loader.construct_object(yaml.ScalarNode(tag, value)))
+    except ValueError:  # such as 0b_
+        return value

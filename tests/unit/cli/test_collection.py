@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import os
 import subprocess
 import sys
@@ -45,8 +46,10 @@ def test_an_edited_runbook_is_not_taken_from_the_catalogue(tmp_path):
 
 
 def test_runbooks_get_every_name_that_is_promised_and_no_other():
-    assert [name for name in runbook.__all__ if not hasattr(runbook, name)] == []
-    assert not hasattr(runbook, "consul_ui")
+    nodes = ast.walk(ast.parse(Path(runbook.__file__).read_text()))
+    (typed,) = (node for node in nodes if getattr(getattr(node, "test", None), "id", "") == "TYPE_CHECKING")
+    assert [it.name for line in typed.body for it in line.names if not hasattr(runbook, it.name)] == []
+    assert not hasattr(runbook, "down")
 
 
 @pytest.mark.parametrize(

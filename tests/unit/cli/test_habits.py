@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import io
 from pathlib import Path
 
@@ -14,7 +15,7 @@ from overweave.cli import called_as, habits, help
 from overweave.cli.collection import collect
 from overweave.cli.executor import Section
 from overweave.cli.report import terminal
-from overweave.cli.report.hanging import Hanging
+from overweave.cli.report.terminal import Hanging
 
 ROOT = Path(__file__).parents[3]
 TASKS = {"status", "trace", "add-host"}
@@ -108,3 +109,22 @@ def test_a_longer_name_fits_its_line_and_keeps_its_style():
         console.print(Hanging(line, 4))
         assert [span.style for span in called_as.own_text(line).spans if span.style] == ["bold"] * 3
     assert output.getvalue() == "the engine is down: run `overweave\n    repair` now\n"
+
+
+def test_every_example_fits_80_columns():
+    tasks = collect(Path(__file__).parents[3], [])
+    with called_as.called("overweave"):
+        docs = [called_as.own(inspect.getdoc(tasks[name])) for name in tasks.task_names]
+    assert [line for doc in docs for line in help.prose(doc, 80, "  ") if len(line) > 80] == []
+
+
+@pytest.mark.parametrize(
+    ("line", "lines"),
+    [
+        ("  -> run `fab repair --yes` there", ["  -> run", "     `fab repair --yes`", "     there"]),
+        ("host1: no route to this host", ["host1: no route to", "   this host"]),
+        ("  -> iptables -I INPUT -j ACCEPT", ["  -> iptables -I INPUT -j ACCEPT"]),
+    ],
+)
+def test_an_error_wraps_between_words_and_never_in_a_command(line, lines):
+    assert called_as.wrapped(line, 20).split("\n") == lines

@@ -29,7 +29,7 @@ def test_help_shows_the_words_that_a_task_needs_and_the_rest_by_name():
     assert "\nArguments:\n  HOST   of the lab\n\nOptions:\n  --clear " in out
     assert "\n  --delay=NUMBER   of the packets" in out
     assert "--host" not in out.replace("--hosts", "")
-    assert out.endswith("`overweave --help` has those of all tasks, such as -H HOSTS and -i KEY.\n")
+    assert out.endswith("`overweave --help` lists the global options, such as -H HOSTS and -i KEY.\n")
     assert "Arguments:" not in run("--help", "status")[1]
 
 

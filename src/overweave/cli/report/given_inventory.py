@@ -13,26 +13,11 @@ from rich.text import Text
 
 from overweave.core.model import Fleet, Host
 from overweave.core.printable import one_line
+from overweave.core.wording import counted
 from overweave.inventory.load import Inventory
 
 MOST = 500
 """The most hosts in the table. Nobody reads more, and a thousand take a second."""
-
-
-KEYS = (
-    "address",
-    "user",
-    "port",
-    "jump",
-    "proxy_command",
-    "key",
-    "known_hosts",
-    "advertise",
-    "zone",
-    "store",
-    "manager",
-    "endpoint",
-)
 
 
 def given_data(read: Inventory, fleet: Fleet) -> dict[str, Any]:
@@ -60,12 +45,12 @@ def _sections(read: Inventory, fleet: Fleet) -> Iterator[RenderableType]:
     data = given_data(read, fleet)
     hosts: Mapping[str, Mapping[str, Any]] = data["hosts"]
     if read.format:
-        count = len(fleet.hosts)
-        yield Text(f"read as {read.format}: {count} host{'s' * (count != 1)}", style="dim")
+        yield Text(f"read as {read.format}: {counted(len(fleet.hosts), 'host')}", style="dim")
     common = _common_values(list(hosts.values()))
     if common:
         yield Text.assemble(("all hosts: ", "bold"), _plain_text(common))
-    keys = [key for key in KEYS if key not in common and any(key in host for host in hosts.values())]
+    every_key = _host_values(fleet.hosts[0], read)
+    keys = [key for key in every_key if key not in common and any(key in host for host in hosts.values())]
     table = Table(box=None, pad_edge=False, header_style="bold")
     for title in ("host", *keys):
         table.add_column(title, overflow="fold")
@@ -94,24 +79,20 @@ def _common_values(hosts: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
 
 
 def _host_data(host: Host, read: Inventory) -> dict[str, Any]:
+    return {key: value for key, value in _host_values(host, read).items() if value}
+
+
+def _host_values(host: Host, read: Inventory) -> dict[str, Any]:
     access = host.access
     described = read.given.hosts.get(host.name) if read.given else None
     named_alone = read.given and host.name in read.given.hosts and not (described and described.address)
-    values = (
-        None if named_alone else access.address,
-        access.user,
-        access.port,
-        access.jump,
-        access.proxy_command,
-        _paths(access.key, access.more_keys),
-        _paths(access.known_hosts, access.more_known_hosts),
-        host.advertise,
-        host.zone,
-        host.store,
-        host.manager,
-        host.endpoint,
-    )
-    return {key: value for key, value in zip(KEYS, values, strict=True) if value}
+    return {
+        "address": None if named_alone else access.address,
+        **{key: getattr(access, key) for key in ("user", "port", "jump", "proxy_command")},
+        "key": _paths(access.key, access.more_keys),
+        "known_hosts": _paths(access.known_hosts, access.more_known_hosts),
+        **{key: getattr(host, key) for key in ("advertise", "zone", "store", "manager", "endpoint")},
+    }
 
 
 def _paths(first: Path | None, others: tuple[Path, ...]) -> str | list[str] | None:
@@ -125,10 +106,8 @@ def _plain_text(value: object) -> str:
     match value:
         case None:
             return ""
-        case True:
-            return "yes"
-        case False:
-            return "no"
+        case bool():
+            return "yes" if value else "no"
         case list():
             return ", ".join(map(_plain_text, value))
         case dict():

@@ -20,8 +20,7 @@ from overweave.core.printable import one_line
 from overweave.core.render import fill
 from overweave.overlay.proof.matrix import UNDERLAY, Cause, Cell, Matrix, Pair, Verdict
 
-from .numbers import finite, loss, trip
-from .trouble import Trouble
+from .numbers import Trouble, finite, label, loss, slowest, trip
 
 PARTS = ("pairs", "grid", "details", "page")
 """The parts of the page's script, in order."""
@@ -102,11 +101,11 @@ def _page_data(result: Matrix, at: datetime) -> dict[str, Any]:
 
 def _totals(result: Matrix, trouble: Trouble) -> dict[str, Any]:
     """Figures of all pairs, also of those that the grid lacks."""
-    worst = max((p for p in result.pairs if trip(p) is not None), key=lambda p: trip(p) or 0, default=None)
+    worst = slowest(result)
     losses = [share for pair in result.pairs if (share := loss(pair)) is not None]
     return {
         "hosts": len(result.hosts),
-        "cells": {cell.value: trouble.kinds[cell] for cell in Cell if trouble.kinds[cell]},
+        "cells": {label(cell): trouble.kinds[cell] for cell in Cell if trouble.kinds[cell]},
         "worst": worst and [trip(worst), one_line(worst.source), one_line(worst.target)],
         "lossy": sum(share > 0 for share in losses) if losses else None,
     }
@@ -117,7 +116,7 @@ def _compact_pair(result: Matrix, pair: Pair, numbers: Mapping[str, int]) -> lis
     return [
         numbers[pair.source],
         numbers[pair.target],
-        result.cell(pair.source, pair.target).value,
+        label(result.cell(pair.source, pair.target)),
         list(pair.failed),
         _compact_verdicts(pair.checks),
         _compact_verdicts(pair.underlay),

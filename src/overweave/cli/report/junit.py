@@ -1,7 +1,7 @@
 """A proof as JUnit's XML, which CI systems show as tests. Pure.
 
 Each check of each plane is a suite, so the red suites say what fails. Each directed pair is a test case in
-it, which says where.
+it, which says where. All text goes through `one_line`: XML 1.0 can't express most control characters.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from datetime import datetime
 from itertools import permutations
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
-from overweave.core.printable import one_line
+from overweave.core.printable import NOTICE, one_line
 from overweave.overlay.proof.matrix import UNDERLAY, Matrix, Pair, Verdict
 from overweave.remote.audit import stamp
 
@@ -24,7 +24,7 @@ NO_PYTHON = "could not be made: a host has no Python"
 
 def junit(result: Matrix, at: datetime) -> str:
     """The whole file. ``at`` is when the proof ended."""
-    root = Element("testsuites", name=f"overweave: {_safe(result.network)}", time=f"{result.seconds:.3f}")
+    root = Element("testsuites", name=f"overweave: {one_line(result.network)}", time=f"{result.seconds:.3f}")
     for check in result.checks:
         suite = _suite(root, result, "overlay", check, at)
         for source, target in _all_pairs(result):
@@ -35,18 +35,18 @@ def junit(result: Matrix, at: datetime) -> str:
         if measured:
             suite = _suite(root, result, "underlay", check, at)
             for pair in measured:
-                case = _case(suite, _case_name(pair.source, pair.target), pair.underlay[check])
+                case = _case(suite, f"{pair.source} -> {pair.target}", pair.underlay[check])
                 _judge(case, pair.underlay[check])
     if result.isolation:
         suite = _suite(root, result, "isolation", "isolation", at)
         for tried in result.isolation:
-            case = _case(suite, _case_name(tried.source, tried.target))
+            case = _case(suite, f"{tried.source} -> {tried.target}")
             if tried.reached:
                 _fail(case, tried.reached)
     if result.traffic:
         suite = _suite(root, result, "clear", "clear", at)
         for host, sent in result.traffic.items():
-            case = _case(suite, _safe(host))
+            case = _case(suite, host)
             if sent.wrong:
                 _fail(case, sent.wrong)
     return _document(root)
@@ -54,10 +54,10 @@ def junit(result: Matrix, at: datetime) -> str:
 
 def not_run(network: str, at: datetime, reason: str, message: str, *, skipped: bool) -> str:
     """The file of a run without a proof: one test, which has failed unless it was ``skipped``."""
-    root = Element("testsuites", name=f"overweave: {_safe(network)}", time="0.000")
+    root = Element("testsuites", name=f"overweave: {one_line(network)}", time="0.000")
     case = _case(_suite(root, Matrix(network, (), (), {}), "proof", "proof", at), reason)
     if skipped:
-        SubElement(case, "skipped", message=_safe(message))
+        SubElement(case, "skipped", message=one_line(message))
     else:
         _fail(case, message)
     return _document(root)
@@ -81,7 +81,7 @@ def _overlay_case(
     suite: Element, pair: Pair | None, source: str, target: str, check: str, *, without_perl: bool
 ) -> None:
     verdict = pair.checks.get(check) if pair else None
-    case = _case(suite, _case_name(source, target), verdict)
+    case = _case(suite, f"{source} -> {target}", verdict)
     if pair and check not in pair.wanted:
         SubElement(case, "skipped", message=NO_PYTHON if without_perl else LEFT_OUT)
     else:
@@ -90,13 +90,13 @@ def _overlay_case(
 
 def _suite(root: Element, result: Matrix, plane: str, check: str, at: datetime) -> Element:
     name = plane if plane == check else f"{plane} {check}"
-    suite = SubElement(root, "testsuite", name=_safe(name), timestamp=stamp(at).removesuffix("Z"))
+    suite = SubElement(root, "testsuite", name=one_line(name), timestamp=stamp(at).removesuffix("Z"))
     # Jenkins splits the name into packages at its dots.
     parts = (part.replace(".", "_") for part in dict.fromkeys((result.network, plane, check)))
-    suite.set("package", ".".join(_safe(part) for part in parts))
+    suite.set("package", ".".join(one_line(part) for part in parts))
     properties = SubElement(suite, "properties")
     for key, value in _properties(result, plane, check).items():
-        SubElement(properties, "property", name=key, value=_safe(value))
+        SubElement(properties, "property", name=key, value=one_line(value))
     return suite
 
 
@@ -119,7 +119,11 @@ def _properties(result: Matrix, plane: str, check: str) -> Mapping[str, str]:
 def _case(suite: Element, name: str, verdict: Verdict | None = None) -> Element:
     trip = finite(verdict.milliseconds) if verdict else None
     return SubElement(
-        suite, "testcase", name=name, classname=suite.attrib["package"], time=f"{(trip or 0) / 1000:.6f}"
+        suite,
+        "testcase",
+        name=one_line(name, 2 * NOTICE),
+        classname=suite.attrib["package"],
+        time=f"{(trip or 0) / 1000:.6f}",
     )
 
 
@@ -131,7 +135,7 @@ def _judge(case: Element, verdict: Verdict | None) -> None:
 
 
 def _fail(case: Element, what: str) -> None:
-    message = _safe(what) or "failed"
+    message = one_line(what) or "failed"
     failure = SubElement(case, "failure", message=message, type=case.attrib["classname"].rpartition(".")[2])
     failure.text = f"{case.attrib['name']}: {message}"
 
@@ -141,12 +145,3 @@ def _count(element: Element, cases: Iterable[Element]) -> None:
     element.set("tests", str(len(listed)))
     element.set("failures", str(sum(case.find("failure") is not None for case in listed)))
     element.set("errors", "0")
-
-
-def _case_name(source: str, target: str) -> str:
-    return f"{_safe(source)} -> {_safe(target)}"
-
-
-def _safe(text: str) -> str:
-    # XML 1.0 can't express most control characters at all.
-    return one_line(text)

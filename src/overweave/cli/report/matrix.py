@@ -8,21 +8,20 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import permutations
 
 from rich.cells import cell_len
 from rich.console import RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from overweave.core.not_asked import were_not_asked
 from overweave.core.printable import one_line
+from overweave.core.wording import counted, listed_first
 from overweave.overlay.proof.matrix import RING, RING_ABOVE, Cause, Cell, Matrix, Pair, Verdict, shown_detail
 
-from .hanging import hung
-from .numbers import loss, milliseconds, percent, trip
-from .summed_up import more as more_line
-from .summed_up import named, split
-from .trouble import Trouble
+from .numbers import Trouble, label, loss, milliseconds, percent, slowest, trip
+from .summed_up import in_json, more, named, split
+from .terminal import hung, plain_table
 
 WIDTH = 80
 """The width if there is no terminal."""
@@ -38,7 +37,7 @@ BAD, ODD, GOOD = "bold red", "yellow", "green"
 MARKS: Mapping[Cell, tuple[str, str, str]] = {
     Cell.OK: (".", "ok", GOOD),
     Cell.SLOW: ("~", "SLOW", ODD),
-    Cell.ONE_WAY: (">", "ONE WAY", BAD),
+    Cell.ONE_WAY: (">", "ASYMMETRIC", BAD),
     Cell.UNDERLAY: ("U", "UNDERLAY", BAD),
     Cell.OVERLAY: ("O", "OVERLAY", BAD),
     Cell.FAILS: ("X", "RED", BAD),
@@ -58,7 +57,7 @@ def matrix(result: Matrix, width: int = WIDTH, not_asked: Sequence[str] = ()) ->
             *_kinds(trouble.kinds),
             *_round_trips(result),
             *_red(result),
-            *_passes_in_spite(result),
+            *_underlay_alone_fails(result),
             *_cause_lines(result.causes),
             *_left_out(result),
             *_without_perl(result),
@@ -81,10 +80,8 @@ def _written_out(result: Matrix, width: int) -> list[RenderableType]:
         taken += 2 + max([cell_len(name), *(text.cell_len for text in column)])
     if taken > width:
         return []
-    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
-    table.add_column(CORNER, style="bold", no_wrap=True)
-    for name in names:
-        table.add_column(Text(name), no_wrap=True)
+    table = plain_table(CORNER, *map(Text, names), no_wrap=True)
+    table.columns[0].style = "bold"
     for name, row in zip(names, zip(*columns, strict=True), strict=True):
         table.add_row(Text(name), *row)
     return [table]
@@ -116,30 +113,26 @@ def _marks(result: Matrix, trouble: Trouble, width: int) -> Iterator[RenderableT
     """The grid with one character per cell. Its columns have the numbers of its rows."""
     numbers = {host: number for number, host in enumerate(result.hosts, 1)}
     digits = len(str(len(numbers)))
-    label = digits + 1 + max([len(CORNER) - digits, *(cell_len(one_line(h, NAME)) for h in numbers)]) + 1
-    room = max(1, (width - label) // 2)
+    margin = digits + 1 + max([len(CORNER) - digits, *(cell_len(one_line(h, NAME)) for h in numbers)]) + 1
+    room = max(1, (width - margin) // 2)
     hosts = result.hosts if len(result.hosts) <= room else trouble.worst[:room]
     if not hosts:
         yield Text(f"all cells of {len(numbers)} hosts are ok: too many for a grid")
         return
     for digit in range(digits):
         heads = (f"{numbers[host]:>{digits}}"[digit] for host in hosts)
-        yield Text(f"{CORNER if digit == digits - 1 else '':<{label}}{' '.join(heads)}", style="bold")
-    met = set()
+        yield Text(f"{CORNER if digit == digits - 1 else '':<{margin}}{' '.join(heads)}", style="bold")
     for source in hosts:
         line = Text(f"{numbers[source]:>{digits}} ", style="bold")
         line.append(one_line(source, NAME))
-        line.append(" " * (label - line.cell_len))
+        line.append(" " * (margin - line.cell_len))
         for target in hosts:
-            cell = result.cell(source, target)
-            mark, _, style = ("-", "", "dim") if source == target else MARKS[cell]
-            if source != target:
-                met.add(cell)
-            line.append(mark, style=style)
-            line.append(" ")
+            mark, _, style = ("-", "", "dim") if source == target else MARKS[result.cell(source, target)]
+            line.append(mark, style=style).append(" ")
         line.rstrip()
         yield line
-    yield Text("   ".join(f"{MARKS[cell][0]} {cell}" for cell in Cell if cell in met), style="dim")
+    met = {result.cell(*pair) for pair in permutations(hosts, 2)}
+    yield Text("   ".join(f"{MARKS[cell][0]} {label(cell)}" for cell in Cell if cell in met), style="dim")
     if len(hosts) < len(numbers):
         yield Text(
             f"the {len(hosts)} of {len(numbers)} hosts with the most trouble, worst first; all are in --json"
@@ -167,27 +160,17 @@ def _headline(result: Matrix, not_asked: Sequence[str]) -> Text:
 
 def _kinds(count: Counter[Cell]) -> Iterator[Text]:
     if set(count) - {Cell.OK}:
-        yield Text("cells: " + ", ".join(f"{count[cell]} {cell}" for cell in Cell if count[cell]))
+        yield Text("cells: " + ", ".join(f"{count[cell]} {label(cell)}" for cell in Cell if count[cell]))
 
 
 def _round_trips(result: Matrix) -> Iterator[Text]:
-    times = [(time, pair) for pair in result.pairs if (time := trip(pair)) is not None]
-    if times and result.median is not None:
-        worst, pair = max(times, key=lambda entry: entry[0])
-        yield Text(
-            f"round trip: median {milliseconds(result.median)}, "
-            f"worst {milliseconds(worst)} ({_pair_name(pair)})"
-        )
-    lossy = sorted(
-        ((share, pair) for pair in result.pairs if (share := loss(pair))),
-        key=lambda entry: entry[0],
-        reverse=True,
-    )
-    if lossy:
-        losses = ", ".join(f"{percent(share)} {_pair_name(pair)}" for share, pair in lossy[:3])
-        left = len(lossy) - 3
-        more = f", and on {left} pair{'s' * (left > 1)} more" if left > 0 else ""
-        yield Text(f"loss: {losses}{more}", style=ODD)
+    if (worst := slowest(result)) and result.median is not None:
+        median, longest = milliseconds(result.median), milliseconds(trip(worst) or 0)
+        yield Text(f"round trip: median {median}, worst {longest} ({_pair_name(worst)})")
+    if lossy := sorted(filter(loss, result.pairs), key=lambda pair: loss(pair) or 0, reverse=True):
+        losses = ", ".join(f"{percent(loss(pair) or 0)} {_pair_name(pair)}" for pair in lossy[:3])
+        rest = f", and on {counted(len(lossy) - 3, 'pair')} more" if lossy[3:] else ""
+        yield Text(f"loss: {losses}{rest}", style=ODD)
 
 
 def _red(result: Matrix) -> Iterator[Text]:
@@ -200,11 +183,8 @@ def _red(result: Matrix) -> Iterator[Text]:
         if under:
             yield Text(f"      underlay: {under}")
         if others:
-            more = f" and {len(others) - NAMED} more" if len(others) > NAMED else ""
-            yield Text(f"      the same: {', '.join(map(_pair_name, others[:NAMED]))}{more}")
-    left = sum(len(pairs) for pairs in list(alike.values())[SHOWN:])
-    if left:
-        yield Text(f"  … and {left} more; all are in --json")
+            yield Text(f"      the same: {listed_first([*map(_pair_name, others)], NAMED)}")
+    yield from in_json(sum(len(pairs) for pairs in list(alike.values())[SHOWN:]), indent="  ")
 
 
 def _under(pair: Pair) -> str:
@@ -221,13 +201,13 @@ def _reasons(failed: Sequence[str], verdicts: Mapping[str, Verdict]) -> str:
     return "; ".join(f"{', '.join(checks)}: {what}" for what, checks in alike.items())
 
 
-def _passes_in_spite(result: Matrix) -> Iterator[Text]:
+def _underlay_alone_fails(result: Matrix) -> Iterator[Text]:
     odd = [pair for pair in result.pairs if pair.green and pair.underlay_failed]
     if odd:
         checks = sorted({check for pair in odd for check in pair.underlay_failed})
         yield Text(
-            f"the underlay fails and the overlay passes on {_count_pairs(len(odd))} ({', '.join(checks)}), "
-            f"as on {_pair_name(odd[0])}",
+            f"the underlay fails and the overlay passes on {counted(len(odd), 'pair')} "
+            f"({', '.join(checks)}), as on {_pair_name(odd[0])}",
             style=ODD,
         )
 
@@ -241,13 +221,12 @@ def _cause_lines(causes: Sequence[Cause]) -> Iterator[Text]:
         known = f" ({one_line(', '.join(issues))})" if issues else ""
         yield Text.assemble(("cause: ", "bold"), f"{one_line(', '.join(where))}: {one_line(what)}{known}")
         yield Text.assemble(("  fix: ", "bold"), one_line(fix, 2000))
-    if len(alike) > SHOWN:
-        yield Text(f"… and {len(alike) - SHOWN} more causes; all are in --json")
+    yield from in_json(len(alike) - SHOWN, "more causes")
 
 
 def _left_out(result: Matrix) -> Iterator[Text]:
     counts = ", ".join(
-        f"{one_line(check)} on {_count_pairs(count)}" for check, count in result.left_out.items() if count
+        f"{one_line(check)} on {counted(count, 'pair')}" for check, count in result.left_out.items() if count
     )
     if counts:
         yield Text(
@@ -271,8 +250,7 @@ def _isolation_lines(result: Matrix) -> Iterator[Text]:
             ("NOT ISOLATED ", BAD),
             f"{one_line(tried.source)} reaches {one_line(tried.target)}: {one_line(tried.reached)}",
         )
-    if len(broken) > SHOWN:
-        yield Text(f"… and {len(broken) - SHOWN} more; all are in --json")
+    yield from in_json(len(broken) - SHOWN)
     if result.isolation and not broken:
         count = len(result.isolation)
         yield Text(f"isolation: ok ({count} {'probe was' if count == 1 else 'probes were'} blocked)")
@@ -284,9 +262,9 @@ def _clear_lines(result: Matrix) -> Iterator[Text]:
     shown, left = split([(host, sent) for host, sent in result.traffic.items() if sent.wrong])
     for host, sent in shown:
         yield Text.assemble(("NOT ENCRYPTED ", BAD), f"{one_line(host, 100)}: {one_line(sent.wrong)}")
-    yield from more_line(len(left), "hosts")
+    yield from more(len(left), "hosts")
     yield Text(
-        f"clear: {_count(result.clear, 'packet')}, {result.encrypted} encrypted ({result.encryption})",
+        f"clear: {counted(result.clear, 'packet')}, {result.encrypted} encrypted ({result.encryption})",
         style=BAD if result.clear or not result.encrypted else "",
     )
 
@@ -300,14 +278,6 @@ def _evidence(result: Matrix) -> Iterator[Text]:
             f"through VXLAN: VNI {', '.join(vnis)}, {len(result.evidence)} VTEPs, "
             f"{sent} packets out and {received} in while it was checked"
         )
-
-
-def _count_pairs(count: int) -> str:
-    return _count(count, "pair")
-
-
-def _count(count: int, what: str) -> str:
-    return f"{count} {what}{'' if count == 1 else 's'}"
 
 
 def _pair_name(pair: Pair) -> str:
@@ -325,5 +295,4 @@ def _outside_lines(result: Matrix) -> Iterator[Text]:
     for word, reached in (("reached", True), ("not reached", False)):
         pairs = [f"{t.source} to {t.target}" for t in others if t.reached is reached]
         if pairs:
-            more = f" and {len(pairs) - 3} more" if len(pairs) > 3 else ""
-            yield Text(f"outside, {word}, as may be: {', '.join(pairs[:3])}{more}", style="dim")
+            yield Text(f"outside, {word}, as may be: {listed_first(pairs, NAMED)}", style="dim")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import TypeVar
 
 from rich.cells import cell_len
@@ -15,29 +16,34 @@ from overweave.networks.model import Overview, Presence, Row
 
 from .networks_tree import host
 from .nodeset import nodeset
+from .terminal import hung, plain_table
 
 H = TypeVar("H", bound=Hashable)
 
 MOST = 10
 """The most faults below the table. All of them are in --json, and --tree shows them in their places."""
 UNREPORTED = "?"
-"""Stands for what no engine reported."""
+"""Shown for what no engine reported."""
 
 
+@dataclass(frozen=True)
 class Report:
     """The table or the trees, then what is wrong, and which hosts did not report everything. It is in ASCII
     if the terminal supports nothing else."""
 
-    def __init__(self, result: Overview, *, tree: bool) -> None:
-        self._result, self._tree = result, tree
+    result: Overview
+    tree: bool
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[RenderableType]:
         def safe(words: str) -> str:
             # A container may have any name.
             return words.encode("ascii", "replace").decode() if options.ascii_only else words
 
-        result = self._result
-        if self._tree:
+        yield hung(self._parts(safe))
+
+    def _parts(self, safe: Callable[[str], str]) -> Iterator[RenderableType]:
+        result = self.result
+        if self.tree:
             yield from (host(tree, result.names, safe) for tree in result.trees or ())
         elif result.rows:
             yield _networks_table(result, safe)
@@ -49,7 +55,7 @@ class Report:
             yield Text(safe(f"note: {note}"), style="yellow")
         if result.wrong:
             # The trees show each fault in its place.
-            for name, words in () if self._tree else result.wrong[:MOST]:
+            for name, words in () if self.tree else result.wrong[:MOST]:
                 yield Text(safe(f"BROKEN: {name}: {words}"), style="bold red")
             count = len(result.wrong)
             subject = "1 thing is not as it" if count == 1 else f"{count} things are not as they"
@@ -57,18 +63,11 @@ class Report:
 
 
 def networks(result: Overview, *, tree: bool) -> RenderableType:
-    """The networks of a fleet; with ``tree``, how each host has them."""
-    return Report(result, tree=tree)
+    return Report(result, tree)
 
 
 def _networks_table(result: Overview, safe: Callable[[str], str]) -> Table:
-    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
-    for column in ("network", "driver", "scope"):
-        table.add_column(column, overflow="fold")
-    table.add_column("subnets", overflow="fold")
-    table.add_column("VNI", overflow="fold")
-    table.add_column("flags", overflow="fold")
-    table.add_column("endpoints", overflow="fold")
+    table = plain_table("network", "driver", "scope", "subnets", "VNI", "flags", "endpoints", overflow="fold")
     for row in result.rows:
         table.add_row(
             Text(safe(row.name), style="bold"),

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from rich.text import Text
 from rich.tree import Tree
 
+from overweave.core.wording import counted
 from overweave.networks.model import Device, Endpoint, HostTree, Member, NetworkTree, Sandbox, Vxlan
 
 ID = 12
@@ -68,14 +69,11 @@ class _Drawing:
             at.add(self._line("stopped", ", ".join(tree.waiting), "on it again when started", style=""))
 
     def _vxlan(self, at: Tree, tunnel: Vxlan) -> None:
-        vxlan = at.add(
-            self._line(
-                "vxlan", tunnel.device.name, f"VNI {tunnel.vni}, UDP {tunnel.port}", *_state(tunnel.device)
-            )
-        )
+        settings = f"VNI {tunnel.vni}, UDP {tunnel.port}"
+        vxlan = at.add(self._line("vxlan", tunnel.device.name, settings, *_state(tunnel.device)))
         for address, macs in tunnel.peers.items():
             name = self._names.get(address, "")
-            learned = f"{macs} MAC{'s' * (macs > 1)}"
+            learned = counted(macs, "MAC")
             vxlan.add(self._line("to", address, f"({name})" if name else "", learned, style=""))
 
     def _endpoint(self, at: Tree, endpoint: Endpoint) -> None:
@@ -117,7 +115,7 @@ class _Drawing:
                 "sandbox",
                 sandbox.key or "(none)",
                 "the network of the host itself" if sandbox.own else "",
-                ", ".join(_members(owners)),
+                _members(owners),
                 f"DNS {', '.join(sandbox.name_servers)}" if sandbox.name_servers else "",
                 "" if sandbox.members else "of the engine itself" if not sandbox.wrong else "",
                 "only lo" if sandbox.devices and all(d.name == "lo" for d in sandbox.devices) else "",
@@ -126,13 +124,13 @@ class _Drawing:
         )
         self._mark(node, sandbox.wrong)
         if sharing:
-            node.add(self._line("shared by", ", ".join(_members(sharing)), style=""))
+            node.add(self._line("shared by", _members(sharing), style=""))
         if sandbox.waiting:
             node.add(self._line("stopped", ", ".join(sandbox.waiting), "shares it when started", style=""))
 
 
-def _members(members: Sequence[Member]) -> Iterator[str]:
-    return (f"{member.name} (pid {member.pid})" for member in members)
+def _members(members: Sequence[Member]) -> str:
+    return ", ".join(f"{member.name} (pid {member.pid})" for member in members)
 
 
 def _link_name(device: Device) -> str:

@@ -26,8 +26,8 @@ COLUMN = 30
 """The column where remarks begin, as in the example."""
 WIDTH = 110
 HEAD = """\
-# An Overweave inventory, made by `fab init` of what its hosts are. What is commented out is so by default:
-# without its mark it stays so. inventory/example.yml has every key there is.
+# An Overweave inventory, made by `fab init` from facts about its hosts. Lines that are commented out show
+# the defaults on these hosts. inventory/example.yml has all keys.
 # Use it with `fab deploy-overlay --inventory FILE`, or set OVERWEAVE_INVENTORY.
 """
 ACCESS = ("user", "port", "key", "known_hosts", "jump", "proxy_command")
@@ -53,32 +53,22 @@ def _inventory_lines(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> Itera
     if common:
         yield "\nssh:"
         for name, value in common.items():
-            yield from _with_remark(f"  {name}: {_yaml_value(value)}", "all hosts are reached so")
+            yield _noted(f"  {name}: {_yaml_value(value)}", "the same for all hosts")
     yield "\nhosts:"
     # A tunnel has addresses of its own, and the inventory names those below it.
     chosen, refused = underlay_addresses(facts.with_fleet(replace(wanted, tunnel=resolved.tunnel)))
     doubts = {refusal.host: refusal for refusal in refused}
+    own = [name for name in ACCESS if name not in common]
     for host, ability in zip(wanted.hosts, backends.hosts, strict=True):
-        yield from _host_section(
-            host,
-            ability,
-            facts,
-            [name for name in ACCESS if name not in common],
-            chosen.get(host.name, doubts.get(host.name)),
-            resolved,
-        )
+        advertise = chosen.get(host.name, doubts.get(host.name))
+        yield from _host_section(host, ability, facts, own, advertise, resolved)
     yield ""
-    yield from _with_remark(f"backend: {wanted.backend}", _backend(wanted, backends))
+    yield _noted(f"backend: {wanted.backend}", _backend(wanted, backends))
     yield "\nnetwork:"
     yield from _network_section(wanted.network, chosen, facts)
-    yield ""
-    yield from _tunnel_section(resolved)
-    yield ""
-    yield from _store_section(wanted, resolved)
-    yield ""
-    yield from _swarm_section(wanted, resolved)
-    yield ""
-    yield from _images_section(wanted.images)
+    of_backends = (_store_section(wanted, resolved), _swarm_section(wanted, resolved))
+    for section in (_tunnel_section(resolved), *of_backends, _images_section(wanted.images)):
+        yield from ("", *section)
     others = sorted({line for host in wanted.hosts for line in _other_overlays(host.name, facts, wanted)})
     if others:
         yield "\n# Overlays that are there already, and are left alone; `fab networks` shows all networks:"
@@ -107,11 +97,11 @@ def _host_section(
     advertise: Advertise | Refused | None,
     resolved: Fleet,
 ) -> Iterator[str]:
-    yield from _with_remark(f"  {_yaml_value(host.name)}:", _engine(ability, facts))
-    yield from _with_remark(f"    address: {_yaml_value(host.access.address)}", "how ssh reaches it")
+    yield _noted(f"  {_yaml_value(host.name)}:", _engine(ability, facts))
+    yield _noted(f"    address: {_yaml_value(host.access.address)}", "how ssh reaches it")
     for key in own:
         if (value := _reached_by(host.access, key)) is not None:
-            yield from _with_remark(f"    {key}: {_yaml_value(value)}", "")
+            yield f"    {key}: {_yaml_value(value)}"
     yield from _advertise(host, advertise, facts.hosts[host.name].reached_at)
     resolved_host = resolved.host(host.name)
     role = "a server of the cluster store"
@@ -120,13 +110,11 @@ def _host_section(
         "manager", host.manager, resolved_host.manager and bool(resolved.managers), "a manager of the swarm"
     )
     if host.endpoint:
-        yield from _with_remark(
-            f"    endpoint: {_yaml_value(host.endpoint)}", "of its tunnel, as it was given"
-        )
+        yield _noted(f"    endpoint: {_yaml_value(host.endpoint)}", "of its tunnel, as it was given")
     if host.zone:
-        yield from _with_remark(f"    zone: {_yaml_value(host.zone)}", "hosts of one zone fail together")
+        yield _noted(f"    zone: {_yaml_value(host.zone)}", "hosts of one zone fail together")
     else:
-        yield from _with_remark(
+        yield _noted(
             "    # zone: rack1",
             "hosts of one zone fail together, and servers are spread over zones: no host knows its own",
         )
@@ -148,28 +136,26 @@ def _engine(ability: Ability, facts: FleetFacts) -> str:
 def _advertise(host: Host, own_address: Advertise | Refused | None, reached_at: str) -> Iterator[str]:
     what = "what faces the other hosts"
     if host.advertise is not None:
-        yield from _with_remark(f"    advertise: {_yaml_value(host.advertise)}", f"{what}, as it was given")
+        yield _noted(f"    advertise: {_yaml_value(host.advertise)}", f"{what}, as it was given")
     elif isinstance(own_address, Advertise):
         why = (
             "what ssh reaches"
             if own_address.address == reached_at
             else "its only one in a subnet of all hosts"
         )
-        yield from _with_remark(
+        yield _noted(
             f"    # advertise: {own_address.address}",
             f"{what}: {own_address.interface}, MTU {own_address.mtu}; {why}",
         )
     elif own_address is not None:
-        yield from _with_remark(
-            "    # advertise: eth1", f"TO BE DECIDED: {own_address.message}: {own_address.hint}"
-        )
+        yield _noted("    # advertise: eth1", f"TO BE DECIDED: {own_address.message}: {own_address.hint}")
 
 
 def _mark(key: str, asked: bool, chosen: bool, role: str) -> Iterator[str]:
     if asked:
-        yield from _with_remark(f"    {key}: true", f"{role}, as it was given")
+        yield _noted(f"    {key}: true", f"{role}, as it was given")
     elif chosen:
-        yield from _with_remark(f"    # {key}: true", f"{role}: chosen by itself")
+        yield _noted(f"    # {key}: true", f"{role}: chosen by itself")
 
 
 def _backend(wanted: Fleet, abilities: Abilities) -> str:
@@ -182,34 +168,28 @@ def _backend(wanted: Fleet, abilities: Abilities) -> str:
 
 def _network_section(network: Network, chosen: Mapping[str, Advertise], facts: FleetFacts) -> Iterator[str]:
     yield f"  name: {_yaml_value(network.name)}"
-    yield from _with_remark(
-        f"  subnet: {network.subnet}", "must not overlap a route or a docker network of any host"
-    )
+    yield _noted(f"  subnet: {network.subnet}", "must not overlap a route or a docker network of any host")
     smallest = min(chosen.values(), key=lambda advertise: advertise.mtu, default=None)
     remark = "of the UNDERLAY; containers get 50 less"
     if network.mtu is not None:
-        yield from _with_remark(f"  mtu: {network.mtu}", remark)
+        yield _noted(f"  mtu: {network.mtu}", remark)
     elif smallest is not None:
-        yield from _with_remark(
-            f"  # mtu: {smallest.mtu}", f"{remark}. The smallest of the advertise interfaces"
-        )
+        yield _noted(f"  # mtu: {smallest.mtu}", f"{remark}. The smallest of the advertise interfaces")
     if network.options:
-        yield from _with_remark(f"  options: {_yaml_value(dict(network.options))}", "of the overlay driver")
+        yield _noted(f"  options: {_yaml_value(dict(network.options))}", "of the overlay driver")
 
 
 def _tunnel_section(resolved: Fleet) -> Iterator[str]:
     """``resolved`` has the tunnel that the hosts have, even if nobody asked for it."""
     purpose = "a tunnel between the hosts, with the whole overlay inside; docs/tunnel.md"
     if resolved.tunnel is None:
-        yield from _with_remark("# underlay: wireguard", f"not encrypted; this makes {purpose}")
+        yield _noted("# underlay: wireguard", f"not encrypted; this makes {purpose}")
         return
-    yield from _with_remark("underlay:", purpose)
+    yield _noted("underlay:", purpose)
     yield "  kind: wireguard"
-    yield from _with_remark(f"  port: {resolved.tunnel.port}", "UDP")
+    yield _noted(f"  port: {resolved.tunnel.port}", "UDP")
     if resolved.tunnel.subnet:
-        yield from _with_remark(
-            f"  subnet: {resolved.tunnel.subnet}", "of the hosts' addresses in the tunnel"
-        )
+        yield _noted(f"  subnet: {resolved.tunnel.subnet}", "of the hosts' addresses in the tunnel")
 
 
 def _store_section(wanted: Fleet, resolved: Fleet) -> Iterator[str]:
@@ -218,17 +198,15 @@ def _store_section(wanted: Fleet, resolved: Fleet) -> Iterator[str]:
     if keys:
         yield "store:"
         for key, (value, remark) in keys.items():
-            yield from _with_remark(f"  {key}: {_yaml_value(value)}", remark)
+            yield _noted(f"  {key}: {_yaml_value(value)}", remark)
         return
     mark = "" if resolved.managers else f"{len(resolved.servers)} of {len(resolved.hosts)} hosts run one"
     none = "a swarm has none; " if resolved.managers else ""
-    yield from _with_remark("# store:", f"{none}docs/cluster-store/store.md")
-    yield from _with_remark(f"#   kind: {used.kind}", "what all engines can have")
-    yield from _with_remark(f"#   image: {used.image}", "hosts without a registry: see `images`")
-    yield from _with_remark(f"#   servers: {len(resolved.servers) or 3}", mark)
-    yield from _with_remark(
-        "#   backup: {every: daily, keep: 7}", "made by each host with a server, by itself"
-    )
+    yield _noted("# store:", f"{none}docs/cluster-store/store.md")
+    yield _noted(f"#   kind: {used.kind}", "what all engines can have")
+    yield _noted(f"#   image: {used.image}", "hosts without a registry: see `images`")
+    yield _noted(f"#   servers: {len(resolved.servers) or 3}", mark)
+    yield _noted("#   backup: {every: daily, keep: 7}", "made by each host with a server, by itself")
 
 
 def _store_keys(store: Store, backend: str) -> dict[str, tuple[object, str]]:
@@ -247,47 +225,36 @@ def _store_keys(store: Store, backend: str) -> dict[str, tuple[object, str]]:
         value = getattr(store, key)
         if value != getattr(Store(), key):
             keys[key] = (dict(value) if isinstance(value, Mapping) else value, remark)
-    changed = {
-        f.name: value
-        for f in fields(Schedule)
-        if (value := getattr(store.backup, f.name)) != getattr(Schedule(), f.name)
-    }
-    if changed:
+    if changed := _changed(store.backup):
         keys["backup"] = (changed, "made by each host with a server, by itself")
     # A backend that is named has already decided the kind.
     return {} if set(keys) == {"kind"} and backend == store.kind else keys
 
 
 def _swarm_section(wanted: Fleet, resolved: Fleet) -> Iterator[str]:
-    swarm = wanted.swarm
-    keys = {
-        f.name: value for f in fields(Swarm) if (value := getattr(swarm, f.name)) != getattr(Swarm(), f.name)
-    }
-    if keys:
+    if keys := _changed(wanted.swarm):
         yield "swarm:"
         yield from (f"  {key}: {_yaml_value(value)}" for key, value in keys.items())
         return
     used = (
         f"{len(resolved.managers)} of {len(resolved.hosts)} hosts are managers" if resolved.managers else ""
     )
-    yield from _with_remark(
-        "# swarm:", "docs/swarm.md" if resolved.managers else "not used by a store; docs/swarm.md"
-    )
-    yield from _with_remark(f"#   managers: {len(resolved.managers) or 3}", used or "an odd number")
-    yield from _with_remark("#   port: 4789", "UDP, of VXLAN; another one needs Docker 19.03")
+    yield _noted("# swarm:", "docs/swarm.md" if resolved.managers else "not used by a store; docs/swarm.md")
+    yield _noted(f"#   managers: {len(resolved.managers) or 3}", used or "an odd number")
+    yield _noted("#   port: 4789", "UDP, of VXLAN; another one needs Docker 19.03")
 
 
 def _images_section(images: Images) -> Iterator[str]:
     purpose = "what the proof runs, once on every host; removed afterwards"
     if images == Images():
         yield "# images:"
-        yield from _with_remark(f"#   probe: {images.probe}", purpose)
-        yield from _with_remark("#   archives: {}", "for hosts without a registry: image -> file")
+        yield _noted(f"#   probe: {images.probe}", purpose)
+        yield _noted("#   archives: {}", "for hosts without a registry: image -> file")
         return
     yield "images:"
-    yield from _with_remark(f"  probe: {_yaml_value(images.probe)}", purpose)
+    yield _noted(f"  probe: {_yaml_value(images.probe)}", purpose)
     if images.archives:
-        yield from _with_remark("  archives:", "for hosts without a registry: image -> file")
+        yield _noted("  archives:", "for hosts without a registry: image -> file")
     for image, archive in images.archives.items():
         more = {"entrypoint": list(archive.entrypoint), "command": list(archive.command)}
         spec = {"path": str(archive.path.absolute())} | {key: value for key, value in more.items() if value}
@@ -301,18 +268,6 @@ def _other_overlays(host: str, facts: FleetFacts, wanted: Fleet) -> Iterator[str
     for network in engine.networks:
         if network.driver == "overlay" and network.name != wanted.network.name and not network.is_ingress:
             yield one_line(f"{network.name} {', '.join(network.subnets)} ({network.scope})", 200)
-
-
-def _with_remark(line: str, remark: str) -> Iterator[str]:
-    """A line with its remark. A long remark continues below, in the same column."""
-    if not remark:
-        yield line
-        return
-    first, *rest = textwrap.wrap(
-        one_line(remark, 600), max(40, WIDTH - max(COLUMN, len(line) + 1) - 2), break_on_hyphens=False
-    )
-    yield f"{line:<{COLUMN - 1}} # {first}"
-    yield from (f"{'':<{COLUMN}}# {more}" for more in rest)
 
 
 def _yaml_value(value: object) -> str:
@@ -330,3 +285,15 @@ def _yaml_value(value: object) -> str:
             return value
         case _:
             return json.dumps(value, ensure_ascii=False)
+
+
+def _noted(line: str, remark: str) -> str:
+    """A line with its remark. A long remark continues below, in the same column."""
+    width = max(40, WIDTH - max(COLUMN, len(line) + 1) - 2)
+    pieces = textwrap.wrap(one_line(remark, 600), width, break_on_hyphens=False)
+    return f"{line:<{COLUMN - 1}} # " + f"\n{'':<{COLUMN}}# ".join(pieces) if pieces else line
+
+
+def _changed(settings: Schedule | Swarm) -> dict[str, object]:
+    """The fields that don't have their defaults."""
+    return {f.name: value for f in fields(settings) if (value := getattr(settings, f.name)) != f.default}

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from itertools import groupby
 
 MOST_DIGITS = 9
 """A longer number is part of the name, such as a serial number, and is not for counting."""
 NONE = -1
-"""Stands for the width of a number if the name has none."""
+"""The width of the number if the name has none."""
 
 
 def nodeset(names: Iterable[str]) -> str:
@@ -41,12 +42,7 @@ def _folded(before: str, after: str, width: int, numbers: list[int]) -> str:
 
 
 def _ranges(numbers: Iterable[int]) -> Iterator[tuple[int, int]]:
-    begin = end = None
-    for number in sorted(set(numbers)):
-        if begin is None or end is None or number > end + 1:
-            if begin is not None and end is not None:
-                yield begin, end
-            begin = number
-        end = number
-    if begin is not None and end is not None:
-        yield begin, end
+    # Consecutive numbers are equally far from their places in the list.
+    for _, run in groupby(enumerate(sorted(set(numbers))), key=lambda at: at[1] - at[0]):
+        consecutive = [number for _, number in run]
+        yield consecutive[0], consecutive[-1]

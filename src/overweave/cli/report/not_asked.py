@@ -11,7 +11,7 @@ from rich.text import Text
 from overweave.core.not_asked import NotAsked
 from overweave.core.printable import one_line
 
-from .hanging import Hanging
+from .terminal import Hanging
 
 
 def lines(missing: NotAsked) -> Iterator[RenderableType]:

@@ -1,12 +1,13 @@
-"""Writes the numbers of a proof. Pure.
+"""The figures of a proof, and the ranking of its hosts, for all reports. Pure.
 
-They come from hosts, so one may be infinite or not a number at all, which reports can't express.
+Numbers come from hosts, so one may be infinite or not a number at all, which reports can't express.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections import Counter
+from itertools import permutations
 
 from overweave.overlay.proof.matrix import Cell, Matrix, Pair
 
@@ -38,9 +39,26 @@ def loss(pair: Pair) -> float | None:
     return finite(icmp.loss) if icmp else None
 
 
-def cells(result: Matrix) -> Iterator[tuple[str, str, Cell]]:
-    """The source, target and cell of every directed pair that there should be."""
-    for source in result.hosts:
-        for target in result.hosts:
-            if source != target:
-                yield source, target, result.cell(source, target)
+def label(cell: Cell) -> str:
+    """A cell for people. Its value is for programs, and has to stay."""
+    return "asymmetric" if cell is Cell.ONE_WAY else cell.value
+
+
+def slowest(result: Matrix) -> Pair | None:
+    """The pair with the longest round trip."""
+    return max((p for p in result.pairs if trip(p) is not None), key=lambda p: trip(p) or 0, default=None)
+
+
+class Trouble:
+    """``kinds`` counts the cells. ``red`` and ``slow`` count each host's pairs in both directions; one that
+    was not measured is red. ``worst`` are the hosts that have any, the worst first."""
+
+    def __init__(self, result: Matrix) -> None:
+        self.kinds, self.red, self.slow = Counter[Cell](), Counter[str](), Counter[str]()
+        for source, target in permutations(result.hosts, 2):
+            cell = result.cell(source, target)
+            self.kinds[cell] += 1
+            if cell is not Cell.OK:
+                (self.slow if cell is Cell.SLOW else self.red).update((source, target))
+        troubled = (host for host in result.hosts if self.red[host] or self.slow[host])
+        self.worst = sorted(troubled, key=lambda host: (-self.red[host], -self.slow[host]))

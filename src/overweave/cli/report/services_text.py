@@ -5,20 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from rich.console import Group, RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from overweave.backends.swarm.services.matrix import LARGE, MESH_PORT, ServiceProof
 from overweave.backends.swarm.services.results import ExistingProof, Proven, Way
+from overweave.core.wording import counted
 from overweave.overlay.knock_verdicts import NotChecked, is_red, some
 from overweave.overlay.proof.matrix import Verdict, shown_detail
+
+from .terminal import plain_table
 
 ONLY_SMALL = "note: these calls are small; --get PORT/PATH fetches a large answer through the routing mesh"
 
 
 def services(result: ServiceProof) -> RenderableType:
-    """A row for each host and a column for each way, then what was seen where it is not green, and why."""
-    table = _table("from", *result.kinds)
+    """A row for each host and a column for each path, then what was seen where it is not green, and why."""
+    table = plain_table("from", *result.kinds)
     for host in result.hosts:
         table.add_row(Text(host, style="bold"), *(_cell(result.verdict(host, kind)) for kind in result.kinds))
     count = f"{result.passed} of {len(result.verdicts)}"
@@ -34,7 +36,7 @@ def services(result: ServiceProof) -> RenderableType:
 
 
 def existing(result: ExistingProof) -> RenderableType:
-    """For each service a row for each way, which fits any number of hosts."""
+    """For each service a row for each path, which fits any number of hosts."""
     parts = [part for service in result.services for part in _service(service)]
     counts = f"{result.passed} checks green, {result.red} red, {result.not_checked} not checked"
     parts.append(_summary(result, counts))
@@ -46,15 +48,11 @@ def existing(result: ExistingProof) -> RenderableType:
 
 def _service(proven: Proven) -> Iterator[RenderableType]:
     placed = proven.placed
-    count = len(placed.service.running)
-    port = (
-        f", TCP {placed.port}" if placed.listening else ", no open TCP port known: only the network is tested"
-    )
-    yield Text.assemble(
-        (placed.service.name, "bold"), f": {count} task{'s' * (count != 1)}", port if proven.ways else ""
-    )
+    tasks = counted(len(placed.service.running), "task")
+    port = f"TCP {placed.port}" if placed.listening else "no open TCP port known: only the network is tested"
+    yield Text.assemble((placed.service.name, "bold"), f": {tasks}", f", {port}" if proven.ways else "")
     if proven.ways:
-        table = _table("path", "at", "", "from hosts", "the service sees")
+        table = plain_table("path", "at", "", "from hosts", "the service sees")
         for way in proven.ways:
             verdicts = way.checks.values()
             sees = some(address for addresses in way.seen_as.values() for address in addresses)
@@ -72,7 +70,7 @@ def _service(proven: Proven) -> Iterator[RenderableType]:
 
 
 def _details(ways: Iterable[Way]) -> Iterator[Text]:
-    """One line for all hosts and ways that had the same result."""
+    """One line for all hosts and paths that had the same result."""
     alike: dict[tuple[Verdict, str], list[str]] = {}
     for way in ways:
         for verdict in dict.fromkeys(its for its in way.checks.values() if not its.ok):
@@ -80,10 +78,6 @@ def _details(ways: Iterable[Way]) -> Iterator[Text]:
             alike.setdefault((verdict, hosts), []).append(f"{way.kind} ({way.at})" if way.at else way.kind)
     for (verdict, hosts), names in alike.items():
         yield _line(verdict, f"{hosts}  {', '.join(names)}: {verdict.detail}")
-
-
-def _table(*columns: str) -> Table:
-    return Table(*columns, box=None, pad_edge=False, padding=(0, 2, 0, 0))
 
 
 def _cell(verdict: Verdict | None) -> Text:

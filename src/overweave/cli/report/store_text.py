@@ -15,14 +15,16 @@ from overweave.core.model import Store
 from overweave.remote.facts.store.backups import Kept
 from overweave.remote.facts.store.consul import Raft
 
+from .terminal import plain_table
+from .text import health
+
 GOOD, BAD = "green", "bold red"
 
 
 def state(result: StoreState) -> RenderableType:
     """First what is wrong, then one row for each server, engine and network."""
-    word, style = ("healthy", "bold green") if result.healthy else ("NOT healthy", BAD)
     where = f"store: {result.store} as seen on {result.store_at}" if result.store_at else "store: none"
-    parts: list[RenderableType] = [Text.assemble((word, style), f": {where}")]
+    parts: list[RenderableType] = [Text.assemble(health(result.healthy), f": {where}")]
     parts += [Text(f"  {problem}", style="red") for problem in result.problems]
     if not result.store_at:
         return Group(*parts)
@@ -32,32 +34,23 @@ def state(result: StoreState) -> RenderableType:
         parts.append(Text("other agents: " + ", ".join(f"{m.name} {m.state}" for m in result.clients)))
     if result.engines:
         parts.append(_engines_table(result.engines, sessions=result.store == Store().title))
-    if ends := sorted(
-        (certificate.ends, certificate.host or "the CA")
-        for certificate in result.certificates
-        if certificate.ends
-    ):
+    if ends := sorted((its.ends, its.host or "the CA") for its in result.certificates if its.ends):
         parts.append(Text(f"certificates: the first ends on {ends[0][0]:%Y-%m-%d} ({ends[0][1]})"))
     if result.others:
         parts.append(Text(f"sessions that no engine is registered by: {result.others}"))
     if result.leader:
         parts.append(
-            Text(f"keys: {result.keys}, values {_size(result.bytes)}, the largest {_size(result.largest)}")
+            f"keys: {result.keys}, values {_size(result.bytes)}, the largest {_size(result.largest)}"
         )
         parts.append(_networks_table(result.networks) if result.networks else Text("networks: none"))
     return Group(*parts)
 
 
-def _table(*columns: str) -> Table:
-    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
-    for column in columns:
-        table.add_column(column)
-    return table
-
-
 def _servers_table(servers: Sequence[Server]) -> Table:
-    table = _table("server", "address", "agent", "raft", "votes", "commit index", "last contact", "version")
-    # Part of an address is useless, so other columns give way on a narrow terminal.
+    table = plain_table(
+        "server", "address", "agent", "raft", "votes", "commit index", "last contact", "version"
+    )
+    # Part of an address is useless, so other columns shrink on a narrow terminal.
     table.columns[1].no_wrap = True
     for server in servers:
         raft = server.raft
@@ -78,7 +71,7 @@ def _servers_table(servers: Sequence[Server]) -> Table:
 
 
 def _engines_table(engines: Sequence[EngineState], *, sessions: bool) -> Table:
-    table = _table("engine", "registered as", "session" if sessions else "key", "TTL")
+    table = plain_table("engine", "registered as", "session" if sessions else "key", "TTL")
     for engine in engines:
         session = engine.session if sessions else "there"
         shown = Text(session) if engine.registered else Text("NONE", style=BAD)
@@ -87,13 +80,11 @@ def _engines_table(engines: Sequence[EngineState], *, sessions: bool) -> Table:
 
 
 def _networks_table(networks: Sequence[Network]) -> Table:
-    table = _table("network", "id", "VNI", "subnet", "endpoints")
+    table = plain_table("network", "id", "VNI", "subnet", "endpoints")
     for network in networks:
         vnis = ", ".join(map(str, network.vnis)) or "-"
         subnets = ", ".join(network.subnets) or "-"
-        table.add_row(
-            Text(network.name, style="bold"), network.id[:12], vnis, subnets, str(network.endpoints)
-        )
+        table.add_row(Text(network.name, "bold"), network.id[:12], vnis, subnets, str(network.endpoints))
     return table
 
 
@@ -103,21 +94,16 @@ def _size(count: int) -> str:
 
 def backup(about: About, path: str) -> RenderableType:
     """What a backup file contains."""
-    return Group(
-        Text(
-            f"{path}: the store {about.summary}: {about.program}, "
-            f"{'index' if about.etcd else 'raft index'} {about.index}, "
-            f"{len(about.engines)} engines"
-        ),
-        _networks_table(about.networks),
-    )
+    index = f"{'index' if about.etcd else 'raft index'} {about.index}"
+    headline = f"{path}: the store {about.summary}: {about.program}, {index}, {len(about.engines)} engines"
+    return Group(headline, _networks_table(about.networks))
 
 
 def backups(by_host: Mapping[str, Sequence[Kept]], folder: str) -> RenderableType:
     """The backups in the hosts' ``folder``, one row each, by host."""
     if not any(by_host.values()):
         return Text(f"no host has a backup of the store in {folder}")
-    table = _table("backup", "made", "size", "raft index", "Consul")
+    table = plain_table("backup", "made", "size", "raft index", "Consul")
     for host, backups in by_host.items():
         for kept in backups:
             size = "-" if kept.size is None else _size(kept.size)

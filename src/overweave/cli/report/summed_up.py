@@ -8,6 +8,7 @@ from typing import TypeVar
 from rich.text import Text
 
 from overweave.cli.loudness import LOUDNESS, Loudness
+from overweave.core.wording import listed_first
 
 from .nodeset import nodeset
 
@@ -31,8 +32,7 @@ def worst_first(rows: Sequence[T], health: Callable[[T], tuple[int, ...]]) -> tu
 
 
 def listed(words: Sequence[str], between: str = ", ") -> str:
-    shown, left = split(words)
-    return between.join(shown) + (f" and {len(left)} more" if left else "")
+    return listed_first(words, len(split(words)[0]), between)
 
 
 def folded(hosts: Sequence[str]) -> str:
@@ -56,6 +56,12 @@ def shortened(sentence: str) -> str:
 
 
 def more(count: int, what: str) -> Iterator[Text]:
-    """The line that stands for the rest, if there is one."""
+    """The line that replaces the rest, if there is one."""
     if count:
         yield Text(f"… and {count} more {what}; --verbose shows all")
+
+
+def in_json(count: int, what: str = "more", indent: str = "") -> Iterator[Text]:
+    """The line for a rest that even --verbose does not show."""
+    if count > 0:
+        yield Text(f"{indent}… and {count} {what}; all are in --json")

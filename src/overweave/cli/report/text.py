@@ -9,7 +9,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from rich.console import Group, RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from overweave.backends.choice import Abilities
@@ -17,16 +16,17 @@ from overweave.cli.loudness import LOUDNESS, Loudness
 from overweave.core.findings import Finding, Preflight, Severity
 from overweave.core.model import CONSUL, ETCD, SWARM
 from overweave.core.printable import one_line
+from overweave.core.wording import counted
 from overweave.overlay.doctor.fault import Checkup
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.restarts import told_of_deleted
 from overweave.overlay.status import State
-from overweave.remote import audit as audit_lines
+from overweave.remote.audit import BEGIN, BROKEN_OFF, OK, STEP, stamp
 from overweave.remote.facts.audit_log import AuditLog, Entry
 from overweave.remote.steps import Plan, RestartEngine, Step, WriteFile
 
-from .hanging import Hanging, hung
-from .summed_up import folded, listed, more, named, shortened, split, worst_first
+from .summed_up import folded, in_json, listed, more, named, shortened, split, worst_first
+from .terminal import Hanging, hung, plain_table
 from .terminal import console as console
 from .terminal import width as width
 
@@ -80,11 +80,12 @@ def _summary(result: Plan) -> Iterator[Text]:
     ]
     titles = (STAGE_LABELS.get(stage.title, stage.title) for stage in result.stages)
     yield Text(f"plan, in this order: {', '.join(titles)}", style="bold")
-    yield Text(f"engines that restart: {named(engines) or 'none'}", style="yellow" if engines else "")
-    yield Text(
-        f"running containers that restart or stop: {listed(stopped) or 'none'}",
-        style="yellow" if stopped else "",
-    )
+    restarts = {
+        "engines that restart": named(engines),
+        "running containers that restart or stop": listed(stopped),
+    }
+    for what, names in restarts.items():
+        yield Text(f"{what}: {names or 'none'}", style="yellow" if names else "")
     yield from (Text(sentence, style="bold") for sentence in told_of_deleted(result))
     if LOUDNESS.get() is not Loudness.VERBOSE and any(map(_difference, result.steps)):
         yield Text("--verbose shows what changes in files", style="dim")
@@ -146,16 +147,9 @@ STYLES = {Severity.ERROR: "bold red", Severity.WARNING: "yellow", Severity.NOTE:
 
 def preflight(result: Preflight) -> RenderableType:
     """The number of findings of each severity, and then each with its reason and its remedy."""
-    parts: list[RenderableType] = [
-        Text.assemble(
-            (
-                f"preflight {'passed' if result.passed else 'FAILED'}",
-                "bold green" if result.passed else "bold red",
-            ),
-            f" on {_counted(result.hosts, result.findings, result.seconds)}",
-        )
-    ]
-    return Group(*parts, *findings(result.findings))
+    verdict = ("preflight passed", "bold green") if result.passed else ("preflight FAILED", "bold red")
+    headline = Text.assemble(verdict, f" on {_totals(result.hosts, result.findings, result.seconds)}")
+    return Group(headline, *findings(result.findings))
 
 
 def findings(all_findings: Iterable[Finding]) -> list[RenderableType]:
@@ -163,7 +157,7 @@ def findings(all_findings: Iterable[Finding]) -> list[RenderableType]:
     shown, left = split(_alike(all_findings))
     kinds = Counter(f"{finding.check} ({finding.severity})" for group in left for finding in group)
     rest = [
-        Text(f"… and {kinds.total()} more; all are in --json"),
+        *in_json(kinds.total()),
         Hanging(Text("  " + ", ".join(f"{count} of {kind}" for kind, count in kinds.items())), 2),
     ]
     return [*_each_with_remedy(shown), *(rest if left else ())]
@@ -213,28 +207,25 @@ def _alike(findings: Iterable[Finding]) -> list[list[Finding]]:
 def checkup(result: Checkup) -> RenderableType:
     """Whether something is wrong, and then each finding with its reason and its remedy."""
     found = [fault.finding for fault in result.faults]
-    word, style = ("healthy", "bold green") if result.healthy else ("NOT healthy", "bold red")
-    headline = Text.assemble((word, style), f": {_counted(result.hosts, found, result.seconds)}")
+    headline = Text.assemble(health(result.healthy), f": {_totals(result.hosts, found, result.seconds)}")
     unproven = Text("No packets were sent. Run `fab validate-overlay` to test the connections.", style="dim")
     return Group(headline, *findings(found), *([unproven] if result.healthy else []))
 
 
-def _counted(hosts: Sequence[str], findings: Sequence[Finding], seconds: float) -> str:
-    counts = [
-        f"{count} {severity}{'s' * (count > 1)}"
-        for severity in Severity
-        if (count := sum(finding.severity is severity for finding in findings))
-    ]
-    host_count = f"{len(hosts)} host{'s' * (len(hosts) > 1)}"
-    return f"{host_count} in {seconds:.1f} s: {', '.join(counts) or 'nothing found'}"
+def health(healthy: bool) -> Text:
+    return Text("healthy", "bold green") if healthy else Text("NOT healthy", "bold red")
+
+
+def _totals(hosts: Sequence[str], findings: Sequence[Finding], seconds: float) -> str:
+    counts = Counter(finding.severity for finding in findings)
+    found = ", ".join(counted(counts[severity], severity) for severity in Severity if counts[severity])
+    return f"{counted(len(hosts), 'host')} in {seconds:.1f} s: {found or 'nothing found'}"
 
 
 def backends(result: Abilities) -> RenderableType:
     """One row per host, one column per backend, and what a deployment would choose."""
-    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     advised = ["advisories"] if any(host.advisories for host in result.hosts) else []
-    for column in ("host", "engine", CONSUL, ETCD, SWARM, "uses", *advised):
-        table.add_column(column)
+    table = plain_table("host", "engine", CONSUL, ETCD, SWARM, "uses", *advised)
     shown, left = worst_first(result.hosts, lambda h: (-len(h.cannot), -len(h.advisories)))
     for host in shown:
         can = [
@@ -244,60 +235,34 @@ def backends(result: Abilities) -> RenderableType:
             for name in (CONSUL, ETCD, SWARM)
         ]
         known = [Text(", ".join(host.advisories) or "-", style="yellow")] if advised else []
-        table.add_row(
-            Text(host.host, style="bold"), one_line(host.engine, 40), *can, host.uses or "-", *known
-        )
-    return Group(
-        table,
-        *more(len(left), "hosts that can do as much or more"),
-        Text(f"auto: {result.chosen}, for {result.why}"),
-    )
+        table.add_row(Text(host.host, "bold"), one_line(host.engine, 40), *can, host.uses or "-", *known)
+    rest = more(len(left), "hosts that can do as much or more")
+    return Group(table, *rest, f"auto: {result.chosen}, for {result.why}")
 
 
 def state(result: State) -> RenderableType:
     """One row per host, then the store, the gossip and the networks."""
-    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
-    for column in (
-        "host",
-        "engine",
-        "advertises",
-        "registered",
-        "sees",
-        result.words.noun,
-        *(["tunnel"] if any(host.tunnel for host in result.hosts) else []),
-    ):
-        table.add_column(column)
+    tunnel = ["tunnel"] if any(host.tunnel for host in result.hosts) else []
+    table = plain_table("host", "engine", "advertises", "registered", "sees", result.words.noun, *tunnel)
     shown, left = worst_first(result.hosts, lambda h: (h.registered, h.tunnel_whole, h.sees))
     for host in shown:
         table.add_row(
             Text(host.name, style="bold"),
             host.engine,
             host.advertise or "-",
-            _yes(host.registered),
+            Text("yes", style="green") if host.registered else Text("NO", style="bold red"),
             f"{host.sees} of {len(result.hosts) - 1}",
             host.store,
             *([Text(host.tunnel, style="" if host.tunnel_whole else "bold red")] if host.tunnel else []),
         )
-    parts: list[RenderableType] = [
-        table,
-        *more(len(left), f"hosts, {sum(map(result.is_well, left))} of them well"),
-    ]
-    parts.append(Text(result.words.label + result.store))
-    whole = len(result.islands) == 1 and all(h.sees == len(result.hosts) - 1 for h in result.hosts)
-    if whole:
-        parts.append(Text("gossip: whole"))
+    rest = more(len(left), f"hosts, {sum(map(result.is_well, left))} of them well")
+    parts: list[RenderableType] = [table, *rest, result.words.label + result.store]
+    if len(result.islands) == 1 and all(h.sees == len(result.hosts) - 1 for h in result.hosts):
+        parts.append("gossip: whole")
     elif result.words.gossip:
-        parts.append(
-            Text("gossip: " + (listed([named(i) for i in result.islands], " | ") or "none"), style="red")
-        )
-    parts += [Text(f"network: {shortened(line)}") for line in result.networks] or [
-        Text("network: no overlay network")
-    ]
-    return hung(parts)
-
-
-def _yes(value: bool) -> Text:
-    return Text("yes", style="green") if value else Text("NO", style="bold red")
+        islands = listed([named(island) for island in result.islands], " | ")
+        parts.append(Text(f"gossip: {islands or 'none'}", style="red"))
+    return hung([*parts, *(f"network: {shortened(it)}" for it in result.networks or ["no overlay network"])])
 
 
 def audit(entries: Sequence[Entry], logs: Mapping[str, AuditLog]) -> RenderableType:
@@ -307,35 +272,27 @@ def audit(entries: Sequence[Entry], logs: Mapping[str, AuditLog]) -> RenderableT
         parts.append(Text("the audit logs of these hosts are empty"))
     for host, log in logs.items():
         if log.broken:
-            count = len(log.broken)
-            shown = ", ".join(log.broken[:3]) + (", …" if count > 3 else "")
-            parts.append(
-                Text(f"{host}: {count} line{'s' * (count > 1)} can't be read: {shown}", style="yellow")
-            )
+            shown = ", ".join(log.broken[:3]) + (", …" if log.broken[3:] else "")
+            parts.append(Text(f"{host}: {counted(len(log.broken), 'line')} can't be read: {shown}", "yellow"))
         if log.cut:
             parts.append(Text(f"{host}: there are older lines on the host", style="dim"))
     return Group(*parts)
 
 
 def _audit_line(entry: Entry) -> Text:
-    match entry.kind:
-        case audit_lines.BEGIN:
-            who = f"{entry.who} (sudo of {entry.sudo_user})" if entry.sudo_user else entry.who
-            count = len(entry.steps)
-            what = (
-                f"{entry.task} begins, by {who} from {entry.came_from or 'an unknown address'}, "
-                f"overweave {entry.version}, plan {entry.plan or '-'}: {count} step{'s' * (count != 1)}"
-            )
-        case audit_lines.STEP:
-            seconds = "" if entry.seconds is None else f" in {entry.seconds:.1f} s"
-            what = f"{entry.about}: {entry.outcome}{seconds}" + (f": {entry.error}" if entry.error else "")
-        case _ if entry.outcome == audit_lines.BROKEN_OFF:
-            what = f"{entry.task}: {audit_lines.BROKEN_OFF}: the log lacks its end; it may still run"
-        case _:
-            what = f"{entry.task} ends: {entry.outcome}"
-    style = "" if entry.kind == audit_lines.BEGIN or entry.outcome == audit_lines.OK else "red"
-    return Text.assemble(
-        (f"{audit_lines.stamp(entry.time, ' ')}  {entry.run}  ", "dim"),
-        (f"{entry.host:<10} ", "bold"),
-        (what, style),
-    )
+    if entry.kind == BEGIN:
+        who = f"{entry.who} (sudo of {entry.sudo_user})" if entry.sudo_user else entry.who
+        what = (
+            f"{entry.task} begins, by {who} from {entry.came_from or 'an unknown address'}, "
+            f"overweave {entry.version}, plan {entry.plan or '-'}: {counted(len(entry.steps), 'step')}"
+        )
+    elif entry.kind == STEP:
+        seconds = "" if entry.seconds is None else f" in {entry.seconds:.1f} s"
+        what = f"{entry.about}: {entry.outcome}{seconds}" + (f": {entry.error}" if entry.error else "")
+    elif entry.outcome == BROKEN_OFF:
+        what = f"{entry.task}: {BROKEN_OFF}: the log lacks its end; it may still run"
+    else:
+        what = f"{entry.task} ends: {entry.outcome}"
+    style = "" if entry.kind == BEGIN or entry.outcome == OK else "red"
+    when = f"{stamp(entry.time, ' ')}  {entry.run}  "
+    return Text.assemble((when, "dim"), (f"{entry.host:<10} ", "bold"), (what, style))

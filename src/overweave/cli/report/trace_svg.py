@@ -1,5 +1,5 @@
-"""The way of a packet as an SVG that needs no other file. Hosts are side by side, namespaces are boxes in
-them, and devices are nodes. The way is a line, down on the left and up on the right."""
+"""The path of a packet as an SVG that needs no other file. Hosts are side by side, namespaces are boxes in
+them, and devices are nodes. The path is a line, down on the left and up on the right."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class Node:
 
 
 def trace(result: Trace) -> str:
-    """The whole file. If there is no way, it says why."""
+    """The whole file. If there is no path, it says why."""
     if result.there is None:
         lines = list(_stopped(result))
         return picture(STYLE, NARROW, TOP + LINE * len(lines), [*_head(result), *_draw_lines(lines, TOP)])
@@ -71,10 +71,7 @@ def trace(result: Trace) -> str:
     width = 2 * COLUMN + gap + 2 * PAD
     parts = [*_head(result)]
     if across is None:
-        parts += [
-            _draw_host(hosts[0], PAD, COLUMN, bottom),
-            _draw_host(hosts[1], PAD + COLUMN + gap, COLUMN, bottom),
-        ]
+        parts += [_draw_host(host, PAD + n * (COLUMN + gap), COLUMN, bottom) for n, host in enumerate(hosts)]
     else:
         parts.append(_draw_host(hosts[0], PAD, 2 * COLUMN + gap, bottom))
     parts += [*_spaces(nodes, across), *_line(nodes, result.there.broken)]
@@ -82,7 +79,8 @@ def trace(result: Trace) -> str:
     at = next((n for n, node in enumerate(nodes) if node.hop is broken), len(nodes))
     for number, node in enumerate(nodes):
         parts += _draw_node(node, nodes, lost=number > at)
-    foot = list(_foot(result, width - 2 * PAD))
+    letters = int((width - 2 * PAD) / CHARACTER)
+    foot = [(style, line) for style, words in _foot(result) for line in wrap(words, letters)]
     height = bottom + 2 * PAD + LINE * len(foot) + PAD
     return picture(STYLE, width, height, [*parts, *_draw_lines(foot, bottom + 2 * PAD + 4)])
 
@@ -93,7 +91,7 @@ def _columns(way: Way) -> tuple[list[Hop], list[Hop], Hop | None]:
     if any(hop.space.host != first for hop in way.hops):
         cut = next(n for n, hop in enumerate(way.hops) if hop.space.host != first)
         return list(way.hops[:cut]), list(way.hops[cut:]), None
-    # A way through a balancer passes the bridge twice, and turns at the virtual address.
+    # A path through a balancer passes the bridge twice, and turns at the virtual address.
     turns = (n for kind in (Kind.VIRTUAL, Kind.BRIDGE) for n, hop in enumerate(way.hops) if hop.kind is kind)
     at = next(turns, len(way.hops) // 2)
     return list(way.hops[:at]), list(way.hops[at + 1 :]), way.hops[at]
@@ -134,13 +132,8 @@ def _spaces(nodes: list[Node], across: Hop | None) -> Iterator[str]:
     if across is not None:
         members = [node for node in nodes if node.hop.space == across.space]
         left, right = min(n.x for n in members), max(n.x for n in members)
-        yield _space(
-            across.space,
-            left - PAD,
-            min(n.y for n in members),
-            right - left + NODE_WIDTH + 2 * PAD,
-            max(n.y for n in members),
-        )
+        y, last = min(n.y for n in members), max(n.y for n in members)
+        yield _space(across.space, left - PAD, y, right - left + NODE_WIDTH + 2 * PAD, last)
 
 
 def _space(space: Space, x: float, first: float, width: float, last: float, *, title: float = PAD) -> str:
@@ -202,10 +195,6 @@ def _draw_node(node: Node, nodes: list[Node], *, lost: bool) -> Iterator[str]:
     yield "</g>"
 
 
-def _shows_line(hop: Hop) -> str:
-    return "   ".join(hop.shows).replace("->", "→")
-
-
 def _fitting(hop: Hop) -> str:
     """As many of the hop's details as fit into a node."""
     words = ""
@@ -217,7 +206,12 @@ def _fitting(hop: Hop) -> str:
 
 def _tooltip(hop: Hop) -> str:
     """The text that appears when the pointer is over a node."""
-    lines = [f"{hop.kind.label} {hop.name}", hop.what, _shows_line(hop), seen_words(hop)]
+    lines = [
+        f"{hop.kind.label} {hop.name}",
+        hop.what,
+        "   ".join(hop.shows).replace("->", "→"),
+        seen_words(hop),
+    ]
     lines += [f"BROKEN: {problem.seen}. {problem.fix}" for problem in hop.problems]
     return "\n".join(one_line(line, 400) for line in lines if line)
 
@@ -233,28 +227,23 @@ def _head(result: Trace) -> Iterator[str]:
     )
 
 
-def _foot(result: Trace, width: float) -> Iterator[tuple[str, str]]:
-    """The class and the words of each line below the picture."""
-    letters = int(width / CHARACTER)
+def _foot(result: Trace) -> Iterator[tuple[str, str]]:
+    """The class and the words of each paragraph below the picture."""
     for way in result.ways:
-        words = f"ping {way.source} → {way.target}: {echo_words(way.echo)}"
-        yield from (("good" if way.arrives else "bad", line) for line in wrap(words, letters))
+        yield "good" if way.arrives else "bad", f"ping {way.source} → {way.target}: {echo_words(way.echo)}"
     if calls := result.calls:
-        yield from (
-            ("good" if calls.verdict.ok else "bad", line) for line in wrap(calls_words(calls), letters)
-        )
+        yield "good" if calls.verdict.ok else "bad", calls_words(calls)
     if alias := result.alias:
-        lines = (piece for line in alias_lines(alias) for piece in wrap(line, letters))
-        yield from (("soft" if alias.ok else "bad", line) for line in lines)
+        yield from (("soft" if alias.ok else "bad", line) for line in alias_lines(alias))
     if port := result.port:
-        yield from (("good" if port.ok else "bad", line) for line in wrap(port_words(port), letters))
+        yield "good" if port.ok else "bad", port_words(port)
     if cause := result.cause:
-        yield from (("bad", line) for line in wrap(f"{cause.where}: {cause.seen}", letters))
-        yield from (("soft", line) for line in wrap(f"fix: {cause.fix}", letters))
+        yield "bad", f"{cause.where}: {cause.seen}"
+        yield "soft", f"fix: {cause.fix}"
     elif broken := result.broken:
         for problem in broken.problems:
-            yield from (("bad", line) for line in wrap(f"{broken.where}: {problem.seen}", letters))
-            yield from (("soft", line) for line in wrap(f"fix: {problem.fix}", letters))
+            yield "bad", f"{broken.where}: {problem.seen}"
+            yield "soft", f"fix: {problem.fix}"
 
 
 def _stopped(result: Trace) -> Iterator[tuple[str, str]]:

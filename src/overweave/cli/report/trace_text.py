@@ -1,20 +1,21 @@
-"""The way of a packet as a picture on a terminal: a box for each network namespace, a line through them."""
+"""The path of a packet as a picture on a terminal: a box for each network namespace, a line through them."""
 
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import groupby
 
-from rich.cells import cell_len, set_cell_size
+from rich.cells import cell_len
 from rich.console import Console, ConsoleOptions, RenderableType
 from rich.text import Text
 
 from overweave.networks.trace.echo import Echo
-from overweave.networks.trace.model import Calls, Hop, Kind, Problem, Space, Trace, Way
+from overweave.networks.trace.model import Calls, Hop, Kind, Space, Trace, Way
 from overweave.overlay.knock_verdicts import is_red
 
+from .terminal import Hanging
 from .trace_port import alias_lines, port_verdict, port_words
 
 WIDTH = 80
@@ -39,24 +40,23 @@ FANCY = Signs("✓", "✗", "│", "│", "─", "┌┐└┘", "┼", "→")
 PLAIN = Signs("+", "X", "|", "|", "-", "++++", "+", "->")
 
 
+@dataclass(frozen=True)
 class Report:
     """The picture, what happened to the real packets, and the first broken hop with its remedy. It is in
     ASCII if the terminal supports nothing else."""
 
-    def __init__(self, trace: Trace) -> None:
-        self._trace = trace
+    trace: Trace
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[RenderableType]:
         signs = PLAIN if options.ascii_only else FANCY
-        for line in _trace_lines(self._trace, signs, max(40, min(WIDTH, options.max_width))):
+        for line in _trace_lines(self.trace, signs, max(40, min(WIDTH, options.max_width))):
             if options.ascii_only:
                 # A link may have any name.
                 line.plain = line.plain.encode("ascii", "replace").decode()
-            yield line
+            yield line if "\n" in line.plain else Hanging(line, LABEL)
 
 
 def trace(result: Trace) -> RenderableType:
-    """A trace for a terminal."""
     return Report(result)
 
 
@@ -76,18 +76,16 @@ def _trace_lines(result: Trace, signs: Signs, width: int) -> Iterator[Text]:
     for number, way in enumerate(result.ways):
         if way.echo is not None:
             words = f"{way.source} -> {way.target}: {echo_words(way.echo)}"
-            yield _labelled("ping" * (number == 0), words, _style(way))
+            yield _labelled("ping" * (number == 0), words, _style(way.arrives))
     if result.calls is not None:
-        yield _labelled(
-            "calls", calls_words(result.calls), "green" if result.calls.verdict.ok else "bold red"
-        )
+        yield _labelled("calls", calls_words(result.calls), _style(result.calls.verdict.ok))
     if result.alias is not None:
         style = "bold red" if not result.alias.ok else "yellow" if len(result.alias.projects) > 1 else ""
         yield from (
             _labelled("name" * (at == 0), line, style) for at, line in enumerate(alias_lines(result.alias))
         )
     if result.port is not None:
-        yield _labelled("port", port_words(result.port), "green" if result.port.ok else "bold red")
+        yield _labelled("port", port_words(result.port), _style(result.port.ok))
     yield from (_labelled("note", note) for note in result.notes)
     yield from _broken(result)
     yield _labelled("verdict", verdict(result), "bold green" if result.ok else "bold red")
@@ -95,11 +93,11 @@ def _trace_lines(result: Trace, signs: Signs, width: int) -> Iterator[Text]:
 
 def _broken(result: Trace) -> Iterator[Text]:
     """The cause, or else the first broken hop with all its problems; then one line for each other one."""
+    hops = [hop for way in result.ways for hop in way.hops]
     if cause := result.cause:
         yield _labelled("cause", f"{cause.where}: {cause.seen}", "bold red")
         yield _labelled("fix", cause.fix)
-        problems = (f"{h.where}: {p.seen}" for way in result.ways for h in way.hops for p in h.problems)
-        yield from (_labelled("also", line) for line in dict.fromkeys(problems))
+        yield from _also(hops)
         return
     first = result.broken
     if first is None:
@@ -108,9 +106,13 @@ def _broken(result: Trace) -> Iterator[Text]:
     for problem in first.problems:
         yield _labelled("", problem.seen, "red")
         yield _labelled("fix", problem.fix)
-    others = [h for way in result.ways for h in way.hops if _problem_key(h) != _problem_key(first)]
-    causes = dict.fromkeys(f"{h.where}: {p.seen}" for h in others for p in h.problems)
-    yield from (_labelled("also", line) for line in causes)
+    same = (first.space, first.name, first.problems)
+    yield from _also(hop for hop in hops if (hop.space, hop.name, hop.problems) != same)
+
+
+def _also(hops: Iterable[Hop]) -> Iterator[Text]:
+    problems = dict.fromkeys(f"{hop.where}: {problem.seen}" for hop in hops for problem in hop.problems)
+    return (_labelled("also", line) for line in problems)
 
 
 def verdict(result: Trace) -> str:
@@ -213,9 +215,9 @@ def _border(space: Space | None, signs: Signs, width: int, *, top: bool, through
     left, right = tuple(signs.corners)[:2] if top else tuple(signs.corners)[2:]
     text = Text(left + signs.flat + (signs.through if through else signs.flat) + signs.flat)
     if space is not None:
-        text.append(" ")
-        text.append(_cut(f"{space.host}: {space.name}", width - 10), "bold")
-        text.append(" ")
+        title = Text(f"{space.host}: {space.name}", "bold")
+        title.truncate(width - 10)
+        text += Text.assemble(" ", title, " ")
     text.append(signs.flat * (width - 1 - text.cell_len) + right)
     return text
 
@@ -239,8 +241,8 @@ def _boxed(content: Text, signs: Signs, inside: int) -> Text:
 
 
 def _back(way: Way, signs: Signs, width: int) -> Iterator[Text]:
-    """The way back in one or two lines: it goes through the same devices, but by other rows and another
-    route."""
+    """The return path in one or two lines: it has the same devices, but other FDB and neighbour entries and
+    another route."""
     pieces: list[tuple[str, bool]] = []
     host = ""
     for hop in way.hops:
@@ -269,18 +271,8 @@ def _short(hop: Hop, signs: Signs) -> str:
 
 
 def _labelled(label: str, words: str, style: str = "") -> Text:
-    """A label and its text. The terminal wraps it, so that people can copy whole commands."""
     return Text.assemble((f"{label:<{LABEL}}", "bold"), (words, style))
 
 
-def _style(way: Way) -> str:
-    return "green" if way.arrives else "bold red"
-
-
-def _cut(words: str, limit: int) -> str:
-    return words if cell_len(words) <= limit else set_cell_size(words, limit)
-
-
-def _problem_key(hop: Hop) -> tuple[object, ...]:
-    problems: tuple[Problem, ...] = hop.problems
-    return hop.space, hop.name, problems
+def _style(ok: bool) -> str:
+    return "green" if ok else "bold red"

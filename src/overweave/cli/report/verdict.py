@@ -9,11 +9,12 @@ from rich.text import Text
 
 from overweave.core.not_asked import NotAsked, were_not_asked
 from overweave.core.printable import one_line
+from overweave.core.wording import counted
 from overweave.overlay.status import State
 
 from . import not_asked
-from .hanging import Hanging
 from .summed_up import more, named, split
+from .terminal import Hanging
 
 
 def verdict(state: State, missing: NotAsked) -> str:
@@ -27,7 +28,7 @@ def verdict(state: State, missing: NotAsked) -> str:
         return "not deployed: `fab deploy-overlay` makes an overlay"
     if state.led_elsewhere:
         return f"unknown: none of these hosts {state.words.runs_it}; name one"
-    hosts = f"{len(state.hosts)} host{'s' * (len(state.hosts) > 1)}"
+    hosts = counted(len(state.hosts), "host")
     others = f"; not in the inventory: {len(state.unlisted)} more" if state.unlisted else ""
     if not state.healthy:
         return f"unknown: nothing is down on {hosts}, but not all are registered; `fab doctor` says why"

@@ -9,7 +9,7 @@ from typing import Any
 from overweave.core.declared_networks import DEFAULT_MODES, LABEL, ON_PARENT, Subnet, WantedNetwork
 from overweave.core.model import ENCRYPTED, MTU_OPTION, VNIS_OPTION, Fleet
 from overweave.core.printable import visible
-from overweave.inventory.yaml_types import typed_text
+from overweave.inventory.yaml_text import typed_text
 from overweave.overlay.backend import backend_of
 from overweave.overlay.network import overlay_options
 from overweave.remote.facts.engine import NetworkFact

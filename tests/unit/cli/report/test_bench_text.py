@@ -56,7 +56,7 @@ def test_what_is_not_measured_is_said_with_its_reason_once():
     assert "8.0 / -" in told
     assert (
         "not measured: underlay, a -> b and 1 more: TCP port 5 of b (10.0.0.2): ETIMEDOUT\n"
-        "  --port NAMES a port that the hosts' firewalls let through\n"
+        "  --port names a port that the hosts' firewalls let through\n"
     ) in told
     assert "2 of 3 pairs of net in 12.3 s, 1 s each; 1 pairs not measured: --all-pairs" in told
 

@@ -21,8 +21,8 @@ from overweave.overlay.plan import plan_deployment
 
 PLAIN = {"store": {}, "images": {}}
 WRITTEN = """\
-# An Overweave inventory, made by `fab init` of what its hosts are. What is commented out is so by default:
-# without its mark it stays so. inventory/example.yml has every key there is.
+# An Overweave inventory, made by `fab init` from facts about its hosts. Lines that are commented out show
+# the defaults on these hosts. inventory/example.yml has all keys.
 # Use it with `fab deploy-overlay --inventory FILE`, or set OVERWEAVE_INVENTORY.
 
 hosts:

@@ -82,7 +82,7 @@ DEAD = pair("host2", "host1", red=VXLAN, under_red=("udp-4789",))
         (pair("host1", "host2", 0.31), None, Cell.OK, "ok 0.31 ms", "."),
         (pair("host1", "host2", 40.4), None, Cell.SLOW, "SLOW 40 ms", "~"),
         (pair("host1", "host2", 0.3, loss=0.12), None, Cell.SLOW, "SLOW 12% lost", "~"),
-        (pair("host1", "host2", red=("udp", "icmp")), None, Cell.ONE_WAY, "ONE WAY", ">"),
+        (pair("host1", "host2", red=("udp", "icmp")), None, Cell.ONE_WAY, "ASYMMETRIC", ">"),
         (pair("host1", "host2", red=VXLAN), DEAD, Cell.UNDERLAY, "UNDERLAY", "U"),
         (pair("host1", "host2", red=("tcp", "mtu")), None, Cell.OVERLAY, "OVERLAY tcp mtu", "O"),
         (pair("host1", "host2", red=CHECKS[:5]), DEAD, Cell.UNDERLAY, "UNDERLAY", "U"),

@@ -9,7 +9,7 @@ import pytest
 from tests.golden.large_fleet import shown
 from tests.unit.cli.report.test_bench_text import pair, result
 
-from overweave.cli.report import bench_data, tuning_text
+from overweave.cli.report import bench_data, bench_text
 from overweave.core.command import Result, query
 from overweave.overlay.bench.advice import advice
 from overweave.overlay.bench.settings import candidates, left_alone
@@ -98,7 +98,7 @@ def test_reports_have_before_and_after_the_cpu_and_advice():
     before, after = result(pair("a", "b", over=1e9)), result(pair("a", "b"))
     after = replace(after, advice=advice(after, {"b": SLOW}))
     trials = [trial(lambda _, is_on: 8e9 if is_on else 1e9), Trial("gro", {"a": ""}, error="a: no")]
-    said = " ".join(shown(tuning_text.tuning(before, trials, after)).split())
+    said = " ".join(shown(bench_text.tuning(before, trials, after)).split())
     assert "overlay 1.0 of 2 / -" in said
     assert "to go faster: b: `fab bench-overlay --tune` tries offloads" in said
     assert "a -> b 1 stream, Gbit/s 1.0 8.0 8.00 better" in said

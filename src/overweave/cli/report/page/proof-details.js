@@ -1,4 +1,4 @@
-// What is told beside the grid: of one pair, and of what is wrong.
+// What is shown beside the grid: of one pair, and of what is wrong.
 let kept = null;
 
 function details(from, to) {
@@ -8,7 +8,7 @@ function details(from, to) {
     panel.replaceChildren(make("h2", "No pair chosen"), make("p", "Choose a cell to see its checks in both planes.", "quiet"));
     return;
   }
-  const pair = pairOf(from, to), { is } = look(from, to);
+  const pair = pairOf(from, to), { is } = describe(from, to);
   const parts = [make("h2", `${hosts[from]} \u2192 ${hosts[to]}`), make("p", is === "ok" || !pair ? is : `${is}${pair.failed.length ? `: ${pair.failed.join(", ")}` : ""}`, is === "ok" ? "quiet" : "bad")];
   if (pair) {
     parts.push(...verdicts("Overlay: container to container", pair.overlay, pair.failed));
@@ -19,7 +19,7 @@ function details(from, to) {
       }
     });
   }
-  const back = make("button", `the other way: ${hosts[to]} \u2192 ${hosts[from]}`, "plain");
+  const back = make("button", `reverse direction: ${hosts[to]} \u2192 ${hosts[from]}`, "plain");
   back.type = "button";
   back.addEventListener("click", () => keep(to, from));
   const close = make("button", "close", "close");

@@ -37,7 +37,7 @@ function paint() {
   let shown = 0, first = null;
   hosts.forEach((source, from) => hosts.forEach((target, to) => {
     if (from === to) return;
-    const cell = cells[from][to], { pair, over, under, is, seen, mark } = look(from, to);
+    const cell = cells[from][to], { pair, over, under, is, seen, mark } = describe(from, to);
     cell.tabIndex = -1;
     cell.classList.toggle("kept", kept !== null && kept[0] === from && kept[1] === to);
     if (!seen) {
@@ -100,8 +100,8 @@ function legend(counts) {
   if (proof.median) {
     const limits = STEPS.map((times) => time(proof.median * times));
     const scale = ["ok0", "ok1", "ok2", "ok3"].map((step) => make("span", [], `swatch cell a-${step} b-${step}`));
-    const told = make("span", ["round trip\u2002", ...scale, `\u2002\u2264 ${limits.join(", ")}, more`], "scale quiet");
-    parts.push(told);
+    const shades = make("span", ["round trip\u2002", ...scale, `\u2002\u2264 ${limits.join(", ")}, more`], "scale quiet");
+    parts.push(shades);
   }
   if (view.plane === "both") parts.push(make("span", "upper left: overlay, lower right: underlay", "quiet"));
   byId("legend").replaceChildren(...parts);

@@ -11,7 +11,7 @@ const pairOf = (from, to) => pairs.get(from * hosts.length + to);
 const hasUnderlay = proof.checks.underlay.length > 0;
 const WRITTEN_OUT = 8; // hosts up to which cells hold numbers
 const MARKS = {
-  "ok": "", "slow": "~", "one way": ">", "underlay fails": "U", "overlay alone fails": "O", "fails": "X",
+  "ok": "", "slow": "~", "asymmetric": ">", "underlay fails": "U", "overlay alone fails": "O", "fails": "X",
   "not measured": "?", "underlay fails, overlay passes": "u",
 };
 const STEPS = [1.5, 3, 6]; // times the median round trip, where the next shade begins
@@ -83,8 +83,8 @@ function ms(pair, plane) {
   return pair?.[plane][view.check || "icmp"]?.[2];
 }
 
-// One look at a pair: classes of the cell, its mark, its numbers, and whether the filters let it be seen.
-function look(from, to) {
+// A pair in the current view: classes of the cell, its mark, its numbers, and whether the filters let it be seen.
+function describe(from, to) {
   const pair = pairOf(from, to);
   const over = view.plane === "underlay" ? null : state(pair, "overlay");
   const under = view.plane === "overlay" ? null : state(pair, "underlay");
