@@ -7,8 +7,7 @@ import io
 import pytest
 from rich.text import Text
 
-from overweave.cli.report.terminal import hung
-from overweave.cli.report.terminal import SafeConsole
+from overweave.cli.report.terminal import SafeConsole, hung
 from overweave.cli.report.text import findings
 from overweave.core.findings import error
 

@@ -22,6 +22,7 @@ from tests.unit.cli.report.fleets import (
 )
 
 from overweave.cli.report import matrix as matrix_text
+from overweave.cli.report.numbers import label
 from overweave.cli.report.terminal import SafeConsole
 from overweave.overlay.proof.matrix import CHECKS, Cause, Cell, Isolation, Matrix, Pair, Traffic, Verdict
 
@@ -101,7 +102,7 @@ def test_each_cell_has_its_word_and_its_mark(there, back, cell, written, mark):
     assert [part.strip() for part in row.split("  ") if part][2] == written
     lines = grid(result, 30)
     assert lines[1].split()[:4] == ["1", "host1", "-", mark]
-    assert f"{mark} {cell}" in lines[5]
+    assert f"{mark} {label(cell)}" in lines[5]
 
 
 def test_a_pair_that_was_not_measured_is_counted_and_never_ok():
