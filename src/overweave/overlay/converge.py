@@ -19,7 +19,7 @@ class NotConverged(OverweaveError):
 
 def converge(
     plan: Plan,
-    carry_out: Callable[[Plan], object],
+    apply: Callable[[Plan], object],
     plan_again: Callable[[], Plan],
     *,
     confirm: Callable[[Plan], bool] = lambda plan: False,
@@ -27,11 +27,11 @@ def converge(
     left: str = DIFFERENT,
     hint: str = AGAIN,
 ) -> Plan:
-    """Returns all that was carried out. Raises `NotConverged`, which says what is ``left``, if the plan is
+    """Returns all that was applied. Raises `NotConverged`, which says what is ``left``, if the plan is
     not empty after the last round.
 
     ``confirm`` is called with each plan, and may raise to stop there. It returns whether a person had to
-    answer. That takes time, so the plan is made again, and carried out only if it is still the same.
+    answer. That takes time, so the plan is made again, and applied only if it is still the same.
     """
     done = Plan()
     for _ in range(rounds):
@@ -41,7 +41,7 @@ def converge(
                 break
         if not plan:
             break
-        carry_out(plan)
+        apply(plan)
         done = Plan(done.stages + plan.stages)
         plan = plan_again()
     if plan:
