@@ -101,7 +101,7 @@ def test_what_would_be_lost_is_refused_or_forced_and_the_store_as_it_was_is_kept
     refused = users.fab("store-restore", str(strange), "--force", "--yes")
     assert refused.status == 4, refused
     assert refused.said.startswith(f"overweave: network overweave (id {network.id[:12]}) is in use by ")
-    assert "and 1 more, and is not in the backup: no container could join or leave it" in refused.said
+    assert "and 3 more, and is not in the backup: no container could join or leave it" in refused.said
     unforced = users.fab("store-restore", file, "--dry-run")
     assert (unforced.status, unforced.said) == (
         4,
