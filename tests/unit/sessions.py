@@ -54,7 +54,7 @@ class Answering:
         if "docker/netns" in queries[0].shell():
             return self._namespaces(*queries)
         if "date" in queries[0].shell():
-            return tuple(answers(queries, {"br_netfilter": "br_netfilter yes\n"}))
+            return tuple(answers(queries, {"br_netfilter": "br_netfilter:yes\n"}))
         there = {"family": "inet", "local": self.reached_at, "prefixlen": 24, "scope": "global"}
         route = {"dst": "10.0.0.0/24", "dev": "eth0", "prefsrc": self.reached_at}
         told = {

@@ -225,7 +225,7 @@ def test_numbers_are_bounded(said, number):
 
 
 LINES = st.sampled_from(
-    ["bridge", "vxlan x", "- 1", "ipv4/ip_forward 1", "eth0\teth0\tx", "\t\t\t", "/etc", "1 2 3 4", "yes", "",
+    ["bridge", "vxlan x", "- 1", "ipv4/ip_forward:1", "eth0\teth0\tx", "\t\t\t", "/etc", "1 2 3 4", "yes", "",
      "nameserver", "nameserver 1.2.3.4", "Id=docker.service", "LoadState=loaded", "NRestarts=x", "*filter",
      "-A INPUT", "12.5", "{}"]
 )  # fmt: skip
