@@ -14,8 +14,7 @@ NAMED_LABS = "inventory/lab-*.yml"
 """The inventories that `fab lab.up --name` writes. If there are several labs, the user has to choose."""
 STDIN = "-"
 VAGRANT = "vagrant:"
-"""Stands for the machines of vagrant/ in place of an inventory. A file after it says what else is wanted of
-them."""
+"""Selects the machines of vagrant/ in place of an inventory. A file after it has the other settings."""
 
 
 def file_of(hosts: Sequence[str], file: str | None = None, *, may_be_lab: bool = True) -> Path | None:

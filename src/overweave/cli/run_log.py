@@ -51,13 +51,12 @@ class RunLog:
         self._write(head)
 
     def __call__(self, record: Record) -> None:
-        """Write down what was sent to a host."""
         seconds = f", {record.seconds:.3f} s" if record.seconds else ""
         output = _bounded(record.output.rstrip("\n"))
         self._entry(record.host, f"{_bounded(record.what)}\n  = {record.outcome}{seconds}", output)
 
     def note(self, host: str, text: str) -> None:
-        """Write down what the user sees, and whatever else is worth a line."""
+        """Log what the user sees, and whatever else is worth a line."""
         self._entry(host, f"# {_bounded(text)}", "")
 
     def close(self) -> None:
@@ -122,14 +121,9 @@ def logged(task: str, warn: Progress) -> Iterator[RunLog]:
     except BaseException as e:
         ended = f"exit code {e.code}" if isinstance(e, Exit) else "" if str(e) else "interrupted"
         log.note("", f"ended by {type(e).__name__}: {ended or e}")
-        if log.path and _is_worth_it(e):
+        code = e.code if isinstance(e, Exit) else e.exit_code if isinstance(e, OverweaveError) else 1
+        if log.path and code not in (0, UsageError.exit_code):
             e.add_note(f"log: {log.path}")
         raise
     finally:
         log.close()
-
-
-def _is_worth_it(error: BaseException) -> bool:
-    if isinstance(error, Exit):
-        return error.code not in (0, UsageError.exit_code)
-    return not isinstance(error, OverweaveError) or error.exit_code != UsageError.exit_code

@@ -38,7 +38,7 @@ def prove_services(
     over the replicas. Calls their published ports from every host to every host: the host's own replica, and
     any replica through the routing mesh. Fetches 3 MB through the mesh.
 
-    With --service or --all it tests your services in these ways instead, changes none of them, and shows
+    With --service or --all it runs these tests on your services instead, changes none of them, and shows
     which client address they see. Exit code 1 if a call fails, or if something could not be checked.
 
     Example: fab prove-services -H host1,host2

@@ -93,7 +93,7 @@ def rotate_unlock_key(c: FleetContext, options: Options = ROTATING) -> None:
 @cluster_task(section=Section.SWARM, help={"host": "the host whose address has changed"})
 def replace_address(c: FleetContext, host: str, options: Options = CHANGING_NETWORK) -> None:
     """
-    Tell a swarm the new address of a host.
+    Update the address of a host in the swarm.
 
     A node keeps the address with which it joined. So the host leaves the swarm, and joins again with the
     address that it has now, or with `advertise:` of the inventory. It gets its role and its labels back, and

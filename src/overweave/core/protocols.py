@@ -116,7 +116,7 @@ class EngineReader(Protocol):
         """The configs of its swarm; none on engines before 17.06. Raises like `nodes`."""
 
     def joined(self) -> list[Json]:
-        """The tasks that stand for plain containers of any node on networks of its swarm. Raises like
+        """The tasks that represent plain containers of any node on networks of its swarm. Raises like
         `nodes`."""
 
 

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import socket
 from pathlib import Path
 
 import fabric
 import pytest
 
+from overweave.cli import runbook
 from overweave.cli.collection import collect
 from overweave.cli.executor import FleetContext, cluster_task
 from overweave.cli.options import CHECKING, HELP, Options
+from overweave.core.errors import ConnectionProblem
 
 ROOT = Path(__file__).parents[3]
 CONTEXT = FleetContext(fabric.Config(), task_name="task", host_names=(), remainder="", own_ssh_config=False)
@@ -68,3 +71,12 @@ def test_every_option_of_every_task_has_help():
         if not argument.help
     ]
     assert without == []
+
+
+def test_a_session_takes_the_keywords_of_earlier_versions():
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        names = (f"127.0.0.1:{closed.getsockname()[1]}",)
+        c = FleetContext(fabric.Config(), task_name="task", host_names=names, own_ssh_config=True)
+        with pytest.raises(ConnectionProblem), runbook.session(c, None, only_looks=True, goes_on=True):
+            pytest.fail("nothing listens there")

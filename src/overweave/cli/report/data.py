@@ -28,7 +28,8 @@ def matrix(result: Matrix) -> Data:
         **keys(
             result, "evidence", causes=[cause.summary for cause in result.causes], diagnosis=result.causes
         ),
-        **keys(result, "left_out closed without_perl" if result.closed else "left_out without_perl"),
+        **keys(result, "left_out closed" if result.closed else "left_out"),
+        "without_perl": list(result.without_perl),
         "isolation": [keys(probe, "from to reached") for probe in result.isolation],
         "outside": [keys(probe, "from to reached wanted") for probe in result.outside],
         "clear": _clear(result) if result.traffic else None,

@@ -17,7 +17,7 @@ def networks(result: Overview) -> Data:
 @plain.register(Row)
 @plain.register(NetworkTree)
 def _network(network: Row | NetworkTree) -> Data:
-    """null stands for what no engine reported."""
+    """null if no engine reported it."""
     return all_keys(network, driver=network.driver or None, scope=network.scope or None)
 
 
