@@ -58,8 +58,8 @@ def for_stderr(message: str) -> str:
 
 
 def wrapped(line: str, width: int) -> str:
-    """Breaks a line between words, but never inside a command."""
-    if len(line) <= width or BARE_COMMAND.search(QUOTED.sub("", line)):
+    """Breaks a line between words, but never inside a command, or between a label and its path."""
+    if len(line) <= width or len(line.split()) <= 2 or BARE_COMMAND.search(QUOTED.sub("", line)):
         return line
     joined = QUOTED.sub(lambda command: command[0].replace(" ", "\0"), line)
     indent = " " * (len(line) - len(line.lstrip()) + 3)

@@ -122,6 +122,7 @@ def test_every_example_fits_80_columns():
     ("line", "lines"),
     [
         ("  -> run `fab repair --yes` there", ["  -> run", "     `fab repair --yes`", "     there"]),
+        ("log: /var/state/overweave/run.log", ["log: /var/state/overweave/run.log"]),
         ("host1: no route to this host", ["host1: no route to", "   this host"]),
         ("  -> iptables -I INPUT -j ACCEPT", ["  -> iptables -I INPUT -j ACCEPT"]),
     ],

@@ -27,7 +27,7 @@ def test_help_shows_the_words_that_a_task_needs_and_the_rest_by_name():
         "  Break a lab host in ways that can be undone.\n\n"
     )
     assert "\nArguments:\n  HOST   a host of the lab\n\nOptions:\n  --clear " in out
-    assert "\n  --delay=NUMBER   of the packets" in out
+    assert "\n  --delay=NUMBER   delay outgoing packets" in out
     assert "--host" not in out.replace("--hosts", "")
     assert out.endswith("`overweave --help` lists the global options, such as -H HOSTS and -i KEY.\n")
     assert "Arguments:" not in run("--help", "status")[1]

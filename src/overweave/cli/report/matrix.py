@@ -275,7 +275,7 @@ def _evidence(result: Matrix) -> Iterator[Text]:
         sent = sum(e.sent for e in result.evidence.values())
         received = sum(e.received for e in result.evidence.values())
         yield Text(
-            f"through VXLAN: VNI {', '.join(vnis)}, {len(result.evidence)} VTEPs, "
+            f"through VXLAN: VNI {', '.join(vnis)}, {counted(len(result.evidence), 'VTEP')}, "
             f"{sent} packets out and {received} in while it was checked"
         )
 

@@ -13,6 +13,7 @@ from typing import Union, get_args, get_origin, get_type_hints
 
 import pytest
 
+from overweave.backends.swarm.status import SwarmStatus
 from overweave.cli.report import (
     bench_data,
     data,
@@ -25,6 +26,7 @@ from overweave.cli.report import (
     trace_data,
 )
 from overweave.core.errors import OverweaveError, Refused
+from overweave.overlay.backend_status import Status
 from overweave.overlay.bench.figures import ONE, PLANES, REQUESTS
 from overweave.remote.steps import PutKeys, Step, WriteFile
 
@@ -129,3 +131,7 @@ def test_a_report_has_its_released_keys(name):
 @pytest.mark.parametrize("name", PARTS)
 def test_so_has_a_part_that_several_reports_share(name):
     assert PARTS[name] == released()[name]
+
+
+def test_the_backend_adds_its_key_to_the_status():
+    assert (Status.data, SwarmStatus.data) == ({"in_swarm": False}, {"in_swarm": True})
