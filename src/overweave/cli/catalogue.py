@@ -14,6 +14,8 @@ from typing import Any, TypedDict
 from invoke.collection import Collection
 from invoke.parser.argument import Argument
 
+from overweave.core.grouping import grouped
+
 from .executor import ClusterTask, Section
 from .find_runbooks import source_of
 
@@ -61,10 +63,7 @@ def key_of(runbook: Path) -> str:
 
 def read() -> dict[str, list[Entry]]:
     """The tasks of each part."""
-    parts: dict[str, list[Entry]] = {}
-    for entry in map(json.loads, FILE.read_bytes().splitlines()):
-        parts.setdefault(entry["part"], []).append(entry)
-    return parts
+    return grouped((entry["part"], entry) for entry in map(json.loads, FILE.read_bytes().splitlines()))
 
 
 def modules() -> dict[str, list[str]]:

@@ -14,6 +14,7 @@ from rich.cells import cell_len
 from rich.console import RenderableType
 from rich.text import Text
 
+from overweave.core.grouping import grouped
 from overweave.core.not_asked import were_not_asked
 from overweave.core.printable import one_line
 from overweave.core.wording import counted, listed_first
@@ -175,9 +176,7 @@ def _round_trips(result: Matrix) -> Iterator[Text]:
 
 def _red(result: Matrix) -> Iterator[Text]:
     """The red pairs. Pairs with the same results in both planes are shown together."""
-    alike: dict[tuple[str, str], list[Pair]] = {}
-    for pair in result.red:
-        alike.setdefault((_reasons(pair.failed, pair.checks), _under(pair)), []).append(pair)
+    alike = grouped(((_reasons(pair.failed, pair.checks), _under(pair)), pair) for pair in result.red)
     for (why, under), (pair, *others) in list(alike.items())[:SHOWN]:
         yield Text.assemble(("  RED ", BAD), f"{_pair_name(pair)}  {why}")
         if under:
@@ -195,9 +194,7 @@ def _under(pair: Pair) -> str:
 
 def _reasons(failed: Sequence[str], verdicts: Mapping[str, Verdict]) -> str:
     """What the failed checks saw. Checks that saw the same are shown together."""
-    alike: dict[str, list[str]] = {}
-    for check in failed:
-        alike.setdefault(shown_detail(verdicts.get(check)), []).append(check)
+    alike = grouped((shown_detail(verdicts.get(check)), check) for check in failed)
     return "; ".join(f"{', '.join(checks)}: {what}" for what, checks in alike.items())
 
 
@@ -214,9 +211,7 @@ def _underlay_alone_fails(result: Matrix) -> Iterator[Text]:
 
 def _cause_lines(causes: Sequence[Cause]) -> Iterator[Text]:
     """Causes that differ only in their place are shown once."""
-    alike: dict[tuple[str, str, tuple[str, ...]], list[str]] = {}
-    for cause in causes:
-        alike.setdefault((cause.seen, cause.fix, cause.issues), []).append(cause.place)
+    alike = grouped(((cause.seen, cause.fix, cause.issues), cause.place) for cause in causes)
     for (what, fix, issues), where in list(alike.items())[:SHOWN]:
         known = f" ({one_line(', '.join(issues))})" if issues else ""
         yield Text.assemble(("cause: ", "bold"), f"{one_line(', '.join(where))}: {one_line(what)}{known}")

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from rich.cells import cell_len
 from rich.console import Console, ConsoleOptions, RenderableType
@@ -12,13 +11,12 @@ from rich.measure import Measurement
 from rich.table import Table
 from rich.text import Text
 
+from overweave.core.grouping import grouped
 from overweave.networks.model import Overview, Presence, Row
 
 from .networks_tree import host
 from .nodeset import nodeset
 from .terminal import hung, plain_table
-
-H = TypeVar("H", bound=Hashable)
 
 MOST = 10
 """The most faults below the table. All of them are in --json, and --tree shows them in their places."""
@@ -83,7 +81,7 @@ def _networks_table(result: Overview, safe: Callable[[str], str]) -> Table:
 
 def _by_hosts(row: Row, value: Callable[[Presence], str]) -> str:
     """A value once if all hosts that have one agree, or else each value with its hosts."""
-    by_value = {words: hosts for words, hosts in _grouped(row, value).items() if words}
+    by_value = grouped((words, name) for name, presence in row.hosts.items() if (words := value(presence)))
     if len(by_value) < 2:
         return "".join(by_value)
     return "\n".join(f"{words} {nodeset(hosts)}" for words, hosts in by_value.items())
@@ -91,7 +89,9 @@ def _by_hosts(row: Row, value: Callable[[Presence], str]) -> str:
 
 def endpoints(row: Row) -> list[str]:
     """The number on each host, the highest first. Hosts with the same number are shown together."""
-    counts = _grouped(row, lambda presence: -1 if presence.endpoints is None else presence.endpoints)
+    counts = grouped(
+        (-1 if its.endpoints is None else its.endpoints, name) for name, its in row.hosts.items()
+    )
     parts = [
         f"{UNREPORTED if n < 0 else n} on {nodeset(hosts)}"
         for n, hosts in sorted(counts.items(), reverse=True)
@@ -120,10 +120,3 @@ class _Pieces:
                 longer = piece
             line = longer
         yield Text(line, overflow="fold")
-
-
-def _grouped(row: Row, value: Callable[[Presence], H]) -> dict[H, list[str]]:
-    groups: dict[H, list[str]] = {}
-    for name, presence in row.hosts.items():
-        groups.setdefault(value(presence), []).append(name)
-    return groups

@@ -65,7 +65,7 @@ def _inventory_lines(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> Itera
     yield ""
     yield _noted(f"backend: {wanted.backend}", _backend(wanted, backends))
     yield "\nnetwork:"
-    yield from _network_section(wanted.network, chosen, facts)
+    yield from _network_section(wanted.network, chosen)
     of_backends = (_store_section(wanted, resolved), _swarm_section(wanted, resolved))
     for section in (_tunnel_section(resolved), *of_backends, _images_section(wanted.images)):
         yield from ("", *section)
@@ -103,20 +103,17 @@ def _host_section(
         if (value := _reached_by(host.access, key)) is not None:
             yield f"    {key}: {_yaml_value(value)}"
     yield from _advertise(host, advertise, facts.hosts[host.name].reached_at)
-    resolved_host = resolved.host(host.name)
-    role = "a server of the cluster store"
-    yield from _mark("store", host.store, resolved_host.store and not resolved.managers, role)
-    yield from _mark(
-        "manager", host.manager, resolved_host.manager and bool(resolved.managers), "a manager of the swarm"
-    )
+    roles, in_swarm = resolved.host(host.name), bool(resolved.managers)
+    yield from _mark("store", host.store, roles.store and not in_swarm, "a server of the cluster store")
+    yield from _mark("manager", host.manager, roles.manager and in_swarm, "a manager of the swarm")
     if host.endpoint:
         yield _noted(f"    endpoint: {_yaml_value(host.endpoint)}", "of its tunnel, as it was given")
+    zones = "hosts of one zone fail together"
     if host.zone:
-        yield _noted(f"    zone: {_yaml_value(host.zone)}", "hosts of one zone fail together")
+        yield _noted(f"    zone: {_yaml_value(host.zone)}", zones)
     else:
         yield _noted(
-            "    # zone: rack1",
-            "hosts of one zone fail together, and servers are spread over zones: no host knows its own",
+            "    # zone: rack1", f"{zones}, and servers are spread over zones: no host knows its own"
         )
 
 
@@ -133,22 +130,17 @@ def _engine(ability: Ability, facts: FleetFacts) -> str:
     return one_line(", ".join(parts), 300)
 
 
-def _advertise(host: Host, own_address: Advertise | Refused | None, reached_at: str) -> Iterator[str]:
+def _advertise(host: Host, chosen: Advertise | Refused | None, reached_at: str) -> Iterator[str]:
     what = "what faces the other hosts"
     if host.advertise is not None:
         yield _noted(f"    advertise: {_yaml_value(host.advertise)}", f"{what}, as it was given")
-    elif isinstance(own_address, Advertise):
-        why = (
-            "what ssh reaches"
-            if own_address.address == reached_at
-            else "its only one in a subnet of all hosts"
-        )
+    elif isinstance(chosen, Advertise):
+        why = "what ssh reaches" if chosen.address == reached_at else "its only one in a subnet of all hosts"
         yield _noted(
-            f"    # advertise: {own_address.address}",
-            f"{what}: {own_address.interface}, MTU {own_address.mtu}; {why}",
+            f"    # advertise: {chosen.address}", f"{what}: {chosen.interface}, MTU {chosen.mtu}; {why}"
         )
-    elif own_address is not None:
-        yield _noted("    # advertise: eth1", f"TO BE DECIDED: {own_address.message}: {own_address.hint}")
+    elif chosen is not None:
+        yield _noted("    # advertise: eth1", f"TO BE DECIDED: {chosen.message}: {chosen.hint}")
 
 
 def _mark(key: str, asked: bool, chosen: bool, role: str) -> Iterator[str]:
@@ -166,7 +158,7 @@ def _backend(wanted: Fleet, abilities: Abilities) -> str:
     return f"{others}auto takes {abilities.chosen} here: {abilities.why}{fits}"
 
 
-def _network_section(network: Network, chosen: Mapping[str, Advertise], facts: FleetFacts) -> Iterator[str]:
+def _network_section(network: Network, chosen: Mapping[str, Advertise]) -> Iterator[str]:
     yield f"  name: {_yaml_value(network.name)}"
     yield _noted(f"  subnet: {network.subnet}", "must not overlap a route or a docker network of any host")
     smallest = min(chosen.values(), key=lambda advertise: advertise.mtu, default=None)
@@ -212,14 +204,15 @@ def _store_section(wanted: Fleet, resolved: Fleet) -> Iterator[str]:
 def _store_keys(store: Store, backend: str) -> dict[str, tuple[object, str]]:
     """What an inventory has to say to get this store: the keys, each with its value and a remark."""
     keys: dict[str, tuple[object, str]] = {}
-    if store.decided and not store.external:
-        keys["kind"] = (store.kind, "as it was given")
     if store.external:
         keys["external"] = (store.place, "a store that somebody else runs")
-    elif store.image != IMAGES[store.kind]:
-        keys["image"] = (store.image, "hosts without a registry: see `images`")
-    if not store.external and store.port != PORTS[store.kind]:
-        keys["port"] = (store.port, "HTTP, on loopback alone")
+    else:
+        if store.decided:
+            keys["kind"] = (store.kind, "as it was given")
+        if store.image != IMAGES[store.kind]:
+            keys["image"] = (store.image, "hosts without a registry: see `images`")
+        if store.port != PORTS[store.kind]:
+            keys["port"] = (store.port, "HTTP, on loopback alone")
     plain = {"servers": "hosts that run one", "tls": "", "run_as": "", "options": ""}
     for key, remark in plain.items():
         value = getattr(store, key)
@@ -262,10 +255,7 @@ def _images_section(images: Images) -> Iterator[str]:
 
 
 def _other_overlays(host: str, facts: FleetFacts, wanted: Fleet) -> Iterator[str]:
-    engine = facts.hosts[host].engine
-    if not isinstance(engine, Engine):
-        return
-    for network in engine.networks:
+    for network in facts.hosts[host].networks:
         if network.driver == "overlay" and network.name != wanted.network.name and not network.is_ingress:
             yield one_line(f"{network.name} {', '.join(network.subnets)} ({network.scope})", 200)
 
@@ -273,9 +263,7 @@ def _other_overlays(host: str, facts: FleetFacts, wanted: Fleet) -> Iterator[str
 def _yaml_value(value: object) -> str:
     """A value as YAML, which includes JSON."""
     match value:
-        case bool():
-            return "true" if value else "false"
-        case int() | IPv4Network():
+        case IPv4Network():
             return str(value)
         case Path():
             return json.dumps(str(value.absolute()), ensure_ascii=False)

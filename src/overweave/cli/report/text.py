@@ -14,6 +14,7 @@ from rich.text import Text
 from overweave.backends.choice import Abilities
 from overweave.cli.loudness import LOUDNESS, Loudness
 from overweave.core.findings import Finding, Preflight, Severity
+from overweave.core.grouping import grouped
 from overweave.core.model import CONSUL, ETCD, SWARM
 from overweave.core.printable import one_line
 from overweave.core.wording import counted
@@ -94,9 +95,7 @@ def _summary(result: Plan) -> Iterator[Text]:
 def _steps_by_host(result: Plan, order: Sequence[str]) -> Iterator[Text]:
     """Hosts whose steps differ only in names and addresses are shown once: nobody reads the same page 25
     times."""
-    by_host: dict[str, list[Step]] = {}
-    for step in result.steps:
-        by_host.setdefault(step.host, []).append(step)
+    by_host = grouped((step.host, step) for step in result.steps)
     alike: dict[str, list[str]] = {}
     for host in order:
         if section := "\n".join(f"{step}{step.why}{_difference(step)}" for step in by_host.get(host, ())):
@@ -198,10 +197,7 @@ def _where(group: Sequence[Finding]) -> str:
 
 def _alike(findings: Iterable[Finding]) -> list[list[Finding]]:
     """Groups findings that differ only in their host. The groups have the order of their first findings."""
-    groups: dict[Finding, list[Finding]] = {}
-    for finding in findings:
-        groups.setdefault(finding if finding.peer else replace(finding, host=""), []).append(finding)
-    return list(groups.values())
+    return list(grouped((it if it.peer else replace(it, host=""), it) for it in findings).values())
 
 
 def checkup(result: Checkup) -> RenderableType:
