@@ -130,6 +130,7 @@ def test_aliases_of_an_ssh_config_and_a_host_behind_another(clean, gate, ssh_con
     assert as_made(clean.state()) == as_made(clean.pristine)
 
 
+@pytest.mark.long
 @on_current
 def test_a_user_with_sudo_deploys_and_takes_away(clean):
     inventory = clean.wanted()

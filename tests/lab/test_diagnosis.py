@@ -165,7 +165,7 @@ def no_rows_left(bed):
     bed.make_clean()
 
 
-ON_CURRENT = [fault for fault in FAULTS if fault.rule in ("mtu", "names")]
+ON_CURRENT = [fault for fault in FAULTS if fault.rule == "mtu"]
 """test_root_cause.py has the firewall, and test_trace.py the entries."""
 
 

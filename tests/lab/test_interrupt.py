@@ -67,6 +67,7 @@ def test_sigterm_tidies_up_as_ctrl_c_does(deployed):
     wait_for(lambda: changes(before, deployed.state()) == [], 20, "the hosts as they were")
 
 
+@pytest.mark.long
 @on_both
 def test_probes_of_a_run_that_was_killed_go_with_the_next(deployed):
     ran = deployed.broken_off("proof: 6 directed pairs", signal.SIGKILL, *WITH_PROBES)

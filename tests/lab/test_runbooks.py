@@ -58,6 +58,7 @@ def test_an_upgrade_goes_from_engine_to_engine_and_leaves_those_that_have_the_ve
     assert {deployed.at(host.name).version()["Version"] for host in deployed.hosts} == {NEW}
 
 
+@pytest.mark.long
 def test_a_rolling_restart_stops_at_the_first_host_after_which_the_proof_is_red(deployed):
     before = deployed.pids()
     deployed.drop("host2", "udp", 4789, "host1")

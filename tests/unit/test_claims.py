@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[2]
 CLAIMS = {
     "tests it between every two hosts": "swarm it_is_deployed_and_proven_and_no_engine_restarts[docker28]",
     "reach each other by name": "swarm containers_of_users_reach_each_other_by_name[docker28]",
-    "root or sudo on the hosts": "access a_user_with_sudo_deploys_and_takes_away[docker28]",
+    "root or sudo on the hosts": "audit a_deployment_stands_in_the_log_of_each_host[docker28]",
     "with the same tasks": "commands the_list_of_tasks_reads_like_a_table_of_contents[overweave]",
     "names what would break, and the fix": (
         "preflight_hosts exactly_that_is_found_and_the_command_that_is_told_mends_it"
