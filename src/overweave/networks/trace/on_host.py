@@ -86,7 +86,8 @@ def bridge(at: Switch, network: Network) -> Hop:
         for chain in table.chains.values()
         for rule in chain.rules
     )
-    if not at.space.path and any(rule.endswith(apart) for rule in rules):
+    # With a negated -i, it is the rule by which Docker 28 keeps other networks out of every bridge.
+    if not at.space.path and any(rule.endswith(apart) and not rule.endswith(f"! {apart}") for rule in rules):
         problems.append(
             Problem(
                 f"`{apart}`: the engine keeps the containers of {network.name} from each other",

@@ -402,6 +402,11 @@ def test_a_network_that_keeps_its_containers_apart():
     )
 
 
+def test_the_rule_that_keeps_other_networks_out_is_no_problem():
+    first, second = bridged(rules="-A FORWARD ! -i docker0 -o docker0 -j DROP")
+    assert problems(way(first, second, network_of(first, second), known={})) == []
+
+
 def test_a_macvlan_is_told_by_what_its_interface_is():
     first, _ = bridged()
     boxes = {
