@@ -53,6 +53,6 @@ def test_a_command_that_fails_is_no_picture(tmp_path):
 
 def test_the_picture_of_a_deployment_is_of_a_green_proof():
     lines = drawn(ROOT / "docs/deploy.svg")
-    assert "$ fab deploy-overlay -H host1,host2,host3" in [line.strip() for line in lines]
+    assert "$ overweave deploy-overlay -H host1,host2,host3" in [line.strip() for line in lines]
     assert any("6 of 6 directed pairs green" in line for line in lines)
     assert "](deploy.svg)" in (ROOT / "docs/start.md").read_text()
