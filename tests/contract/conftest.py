@@ -123,7 +123,7 @@ class Greeting:
 def lab_store(lab_hosts):
     """A Consul on the host of the lab, with a leader."""
     from overweave.core.waiting import SystemClock, wait_until
-    from overweave.remote.certificates import Issuer, Wanted, new_authority, now
+    from overweave.remote.certificates import Issuer, Wanted, new_ca, now
     from overweave.remote.facts.credentials import file_of
     from overweave.remote.facts.credentials import fresh as fresh_credentials
     from overweave.remote.stores import consul
@@ -136,7 +136,7 @@ def lab_store(lab_hosts):
     theirs = fresh_credentials()
     write = 'umask 077 && cat > "$1"'
     host.do(change_script(write, consul.SECRETS, stdin=file_of(theirs, server=True)))
-    issuer = Issuer(new_authority(now()), {}, now())
+    issuer = Issuer(new_ca(now()), {}, now())
     shown = issuer.file(Wanted(host.host.name, host.reached_at, consul.server_name(fleet.store)))
     host.do(change_script(write, consul.TLS, stdin=shown))
     made = consul.container(fleet.store, config)

@@ -13,7 +13,7 @@ from overweave.core.command import Secret
 from overweave.core.errors import EngineError, UsageError
 from overweave.core.model import PROBE_LABEL, Archive
 from overweave.lab.waiting import wait_for
-from overweave.remote.facts.swarm.nodes import Member, gather_nodes, parse_member
+from overweave.remote.facts.swarm.nodes import SwarmMembership, gather_nodes, parse_member
 from overweave.remote.steps.containers import NO_PROGRAM
 from overweave.remote.steps.endpoints import NOT_CONNECTED
 
@@ -334,7 +334,7 @@ def swarm(place):
 
 def test_an_engine_without_a_swarm_manages_none(swarm):
     engine, _ = swarm
-    assert parse_member(engine.info()) == Member()
+    assert parse_member(engine.info()) == SwarmMembership()
     with refused(503, f"listing the swarm's nodes: {NO_SWARM}"):
         engine.nodes()
     with refused(503, f"reading the join token: {NO_SWARM}"):
@@ -397,7 +397,7 @@ def test_who_begins_a_swarm_is_its_first_manager_and_leads_it(swarm):
         engine.service(id_)
     for _ in range(2):  # what is left already is no error
         engine.leave_swarm()
-        assert parse_member(engine.info()) == Member()
+        assert parse_member(engine.info()) == SwarmMembership()
     assert "blue" not in {n["Name"] for n in engine.networks()}
 
 
@@ -412,7 +412,7 @@ def test_a_token_that_is_none_lets_nobody_in(swarm):
     with refused(500, "joining the swarm: invalid join token") as caught:
         engine.join_swarm(address, [f"{address}:2377"], Secret("nonsense"))
     assert "nonsense" not in str(caught.value)
-    assert parse_member(engine.info()) == Member()
+    assert parse_member(engine.info()) == SwarmMembership()
 
 
 def settled(engine):

@@ -15,7 +15,7 @@ from overweave.networks.trace.capture import watch
 from overweave.networks.trace.echo import NOT_SENT, Count, Echo, send_echoes
 from overweave.networks.trace.model import Space
 from overweave.networks.trace.port import UDP, Port, PortCheck, send_datagrams
-from overweave.overlay.knocks import CLOSED, OPEN, Request, Spot, SynProbe, send_probes
+from overweave.overlay.syn_probes import CLOSED, OPEN, Netns, Request, SynProbe, send_probes
 
 pytestmark = pytest.mark.lab
 
@@ -56,13 +56,13 @@ def test_a_probe_is_answered_and_seen_where_it_arrives(spaces, session, family):
             spaces[name].do("ip", "address", "add", f"{address}/64", "dev", "eth0", "nodad")
     firewall = "ip6tables" if family == "IPv6" else "iptables"
     spaces[TWO].do(firewall, "-A", "INPUT", "-p", "tcp", "--dport", "82", "-j", "DROP")
-    tasks = {Spot(THREE, f"/run/netns/{name}"): name for name in (THREE, "gone", TWO)}
+    tasks = {Netns(THREE, f"/run/netns/{name}"): name for name in (THREE, "gone", TWO)}
     request = Request(probes={(target, 80): 250, (target, 81): 1, (target, 82): 1, ("fd00:99::1", 80): 1})
     with running(spaces[TWO], "python3", "-c", SERVER):
-        done = send_probes(session, {Spot(ONE): request}, tasks)
+        done = send_probes(session, {Netns(ONE): request}, tasks)
         assert spaces[TWO].do("ss", "-Htn", "state", "established") == ""
     assert done.watched == {TWO, THREE}
-    assert done.by_spot[Spot(ONE)].probes == {
+    assert done.by_spot[Netns(ONE)].probes == {
         (target, 80): [SynProbe(OPEN, source, TWO, source)] * 250,
         (target, 81): [SynProbe(CLOSED, source, TWO, source)],
         (target, 82): [SynProbe()],
@@ -73,17 +73,17 @@ def test_a_probe_is_answered_and_seen_where_it_arrives(spaces, session, family):
 def test_a_name_has_more_addresses_than_fit_a_datagram_and_only_python_can_ask(spaces, session, tmp_path):
     without_python(spaces[THREE], tmp_path)
     with running(spaces[ONE], "python3", "-c", SERVER):
-        done = send_probes(session, {Spot(name): Request(("tasks.web",)) for name in spaces}, {}).by_spot
-    assert done[Spot(ONE)].names == {"tasks.web": {f"10.0.0.{n}" for n in range(100)}}
-    assert done[Spot(TWO)].names == {"tasks.web": set()}
-    assert done[Spot(THREE)].problem == "the host has no Python 3.8 or later: install python3"
+        done = send_probes(session, {Netns(name): Request(("tasks.web",)) for name in spaces}, {}).by_spot
+    assert done[Netns(ONE)].names == {"tasks.web": {f"10.0.0.{n}" for n in range(100)}}
+    assert done[Netns(TWO)].names == {"tasks.web": set()}
+    assert done[Netns(THREE)].problem == "the host has no Python 3.8 or later: install python3"
 
 
 @pytest.mark.parametrize(("port", "expected"), [(53, (True, CLOSED)), (54, (False, ""))])
 def test_a_datagram_arrives_unless_the_firewall_drops_it(spaces, session, port, expected):
     drop(spaces[TWO], "-p", "udp", "--dport", "54")
     check = PortCheck(Port(port, UDP), spaces[TWO].address)
-    check = send_datagrams(session, check, Spot(ONE), Spot(TWO), spaces[ONE].address)
+    check = send_datagrams(session, check, Netns(ONE), Netns(TWO), spaces[ONE].address)
     assert (check.arrives, check.answer) == expected
 
 

@@ -33,7 +33,7 @@ from overweave.overlay.status import summarize
 from overweave.remote.facts.attachments import Attachment
 from overweave.remote.facts.between.paths import HostEnd, PairFacts, Path
 from overweave.remote.facts.live import HostLive, Live
-from overweave.remote.facts.namespaces import Forwarding, Namespace, Neighbour
+from overweave.remote.facts.namespaces import FdbEntry, Namespace, Neighbour
 from overweave.remote.facts.store import records as store_records
 from overweave.remote.facts.swarm import records as swarm_records
 from overweave.remote.gossip.islands import View
@@ -121,7 +121,7 @@ class LargeFleet:
             for n in range(CONTAINERS)
         ]
         neighbours = tuple(Neighbour(app.address, app.mac, "vxlan0", True) for app, _ in apps)
-        forwarding = tuple(Forwarding(app.mac, "vxlan0", vtep, True) for app, vtep in apps)
+        forwarding = tuple(FdbEntry(app.mac, "vxlan0", vtep, True) for app, vtep in apps)
         whole = replace(space, neighbours=neighbours, forwarding=forwarding)
         broken = replace(whole, forwarding=forwarding[1:])
         peers = {network: frozenset(self.addresses.values())} if self.in_swarm else {}

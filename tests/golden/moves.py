@@ -16,8 +16,15 @@ from overweave.remote.facts.before import MOVE
 from overweave.remote.facts.boot_unit import BootUnit
 from overweave.remote.facts.docker_unit import DROP_IN
 from overweave.remote.facts.engine import Container
-from overweave.remote.facts.swarm.migration import Moving, Overlay, Pool, Seat, Wired, _note
-from overweave.remote.facts.swarm.nodes import Member
+from overweave.remote.facts.swarm.migration import (
+    ConnectedContainer,
+    Connection,
+    Moving,
+    Overlay,
+    Pool,
+    _note,
+)
+from overweave.remote.facts.swarm.nodes import SwarmMembership
 from overweave.remote.steps import (
     AwaitLeader,
     ChangeRole,
@@ -63,7 +70,7 @@ class Machine:
     boot: dict
     flags: bool = True
     running: bool = True
-    member: Member = field(default_factory=Member)
+    member: SwarmMembership = field(default_factory=SwarmMembership)
     containers: dict = field(default_factory=dict)
     ours: dict = field(default_factory=dict)
     note: str = ""
@@ -131,7 +138,9 @@ class Movers:
 
     def _seen(self, machine):
         containers = {
-            name: Wired(name, ran, mode, seats={n: Seat(*seat) for n, seat in seats.items()})
+            name: ConnectedContainer(
+                name, ran, mode, seats={n: Connection(*seat) for n, seat in seats.items()}
+            )
             for name, (ran, mode, seats) in machine.containers.items()
         }
         return Moving(_note(machine.note, ""), tuple(STORE.values()) if machine.flags else (), containers)
@@ -199,7 +208,7 @@ class Movers:
                 assert first == (not any(other.member.there for other in self.hosts.values()))
                 assert first or self.hosts[step.via].member.manager
                 manager = first or step.manager
-                machine.member = Member("active", f"n-{step.host}", step.address, manager)
+                machine.member = SwarmMembership("active", f"n-{step.host}", step.address, manager)
             case CreateNetwork():
                 assert machine.member.manager
                 assert step.name not in self.swarm
@@ -209,7 +218,7 @@ class Movers:
                 other = self.hosts[step.name]
                 other.member = replace(other.member, manager=step.manager)
             case LeaveSwarm():
-                machine.member = Member()
+                machine.member = SwarmMembership()
                 if not any(other.member.there for other in self.hosts.values()):
                     self.swarm = {}
             case RemoveNode():

@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from itertools import permutations
 
-from overweave.agent.memberlist import Member
+from overweave.agent.memberlist import SwarmMembership
 from overweave.backends import choice as backend
 from overweave.backends.cluster_store import agent as store_agent
 from overweave.core.command import Secret
@@ -22,7 +22,7 @@ from overweave.core.model import ANCHOR_LABEL, AUTO, ETCD, MTU_OPTION
 from overweave.inventory import load
 from overweave.overlay.addresses import ENGINE_PORT
 from overweave.overlay.backend import with_backend
-from overweave.overlay.tunnel.interface import settle_tunnel
+from overweave.overlay.tunnel.interface import resolve_tunnel
 from overweave.remote import certificates
 from overweave.remote.certificates import Issuer
 from overweave.remote.facts import address_unit
@@ -52,7 +52,7 @@ from overweave.remote.facts.store.service import MADE_FROM, StoreService
 from overweave.remote.facts.swarm.contents import Contents, Service
 from overweave.remote.facts.swarm.contents import Joined as OnNetwork
 from overweave.remote.facts.swarm.nodes import Cluster, Node, SwarmFacts
-from overweave.remote.facts.swarm.nodes import Member as Joined
+from overweave.remote.facts.swarm.nodes import SwarmMembership as Joined
 from overweave.remote.facts.tunnel import INTERFACE, RunningTunnel, Tools, TunnelFacts, TunnelPeer
 from overweave.remote.gossip.islands import View
 from overweave.remote.steps import (
@@ -100,7 +100,7 @@ from overweave.remote.stores import common, consul, etcd
 LOCAL = ("bridge", "host", "none")
 CREDENTIALS = Credentials(*map(Secret, ("Z29zc2lw", "token-of-agents", "token-of-engines", "token-of-all")))
 NOW = datetime(2026, 11, 22, tzinfo=UTC)
-AUTHORITY_OF_ALL = certificates.new_authority(NOW)
+AUTHORITY_OF_ALL = certificates.new_ca(NOW)
 WITH_WIREGUARD = TunnelFacts(Tools(wg=True, kernel=True, device=True, nft=True, manager="apt-get"))
 EXEC_START = "/usr/sbin/dockerd -H fd:// $DOCKER_OPTS"
 
@@ -308,8 +308,8 @@ class Site:
             fleet = replace(fleet, backend=backend.choose_backend(fleet, hosts)[0])
         etcd_is_wanted = fleet.backend == ETCD or fleet.store.in_etcd
         if not fleet.in_swarm and not etcd_is_wanted and fleet.store.servers is None:
-            return settle_tunnel(fleet, hosts)
-        return settle_tunnel(with_backend(fleet, hosts), hosts)
+            return resolve_tunnel(fleet, hosts)
+        return resolve_tunnel(with_backend(fleet, hosts), hosts)
 
     def agent_runs(self, name):
         if self.boxes[name].service.get("running"):
@@ -450,7 +450,7 @@ class Site:
         texts = {n: b.secret_files.get(consul.TLS) for n, b in self.boxes.items()}
         known = [its.reveal() for b in self.boxes.values() if (its := b.secret_files.get(AUTHORITY))]
         return Issuer(
-            self.taking_over or certificates.settled(known, self.told, AUTHORITY_OF_ALL),
+            self.taking_over or certificates.resolve_ca(known, self.told, AUTHORITY_OF_ALL),
             {n: certificates.parse_certificate(its.reveal()) for n, its in texts.items() if its},
             self.told,
             self.issued,
@@ -460,7 +460,9 @@ class Site:
         island = next(i for i in self.islands if name in i)
         return View(
             IPv4Address(self.boxes[name].at),
-            tuple(Member(n, IPv4Address(self.boxes[n].at), 7946, 1, 0) for n in talking if n in island),
+            tuple(
+                SwarmMembership(n, IPv4Address(self.boxes[n].at), 7946, 1, 0) for n in talking if n in island
+            ),
         )
 
     def carry_out(self, plan):

@@ -8,7 +8,7 @@ import pytest
 
 from overweave.hosts.migrate.preflight import findings, pool
 from overweave.remote.facts.swarm.migration import Overlay, Pool
-from overweave.remote.facts.swarm.nodes import Member
+from overweave.remote.facts.swarm.nodes import SwarmMembership
 
 from . import moves
 from .test_moves import movers
@@ -128,7 +128,7 @@ ENGINES = [
     ),
     ({"running": False}, "host2: error: the engine is down -> start it: `systemctl start docker`"),
     (
-        {"member": Member("active", "n")},
+        {"member": SwarmMembership("active", "n")},
         "host2: error: the host is already in a swarm, which this migration did not make -> run `docker "
         "swarm leave` there if nothing needs that swarm, or leave the host out",
     ),

@@ -11,7 +11,7 @@ from overweave.overlay.backend_removal import Removal
 from overweave.overlay.images import forget_deployment, provide_images
 from overweave.overlay.network import remove_anchors, remove_gateway_bridge
 from overweave.overlay.phases import make_plan_of
-from overweave.overlay.proof.noted import NOTES
+from overweave.overlay.proof.proof_record import PROOF_RECORDS
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm import nodes, records
 from overweave.remote.steps import InitSwarm, JoinSwarm, LeaveSwarm, RemoveFile, RemoveNode, Stage, make_plan
@@ -39,7 +39,9 @@ def leave(facts, name):
     steps = [step for step in remove_anchors(facts, "the host leaves") if step.host == name]
     steps += [LeaveSwarm(name, "it was asked for")] if host.member.there else []
     steps += remove_gateway_bridge(host, "the engine created it")
-    proof = RemoveFile(name, "the host leaves", f"{NOTES}/{facts.fleet.network.name}", with_folder=True)
+    proof = RemoveFile(
+        name, "the host leaves", f"{PROOF_RECORDS}/{facts.fleet.network.name}", with_folder=True
+    )
     steps += [proof] if host.before else []
     return Stage(name, (*steps, *forget_deployment(facts.fleet, host)))
 
@@ -76,7 +78,7 @@ class Minimal(Backend):
         swarm = nodes.gather_nodes(session.hosts[first].engine) if hosts[first].member.manager else None
         return FleetFacts(session.fleet, hosts, swarm=swarm)
 
-    def carries(self, host):
+    def is_member(self, host):
         return host.member.active
 
     def plan_deploy(self, facts, batch):

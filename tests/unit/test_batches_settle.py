@@ -10,10 +10,10 @@ from tests.unit.remote.apply.test_swarm import Hosts
 from overweave.core.model import SWARM, Batch
 from overweave.core.parallel import Cancel
 from overweave.overlay.plan import plan_deployment
+from overweave.remote.apply.fleet_context import StepContext
 from overweave.remote.apply.run import apply
-from overweave.remote.apply.world import World
 from overweave.remote.steps import PassGate, Stage, make_plan
-from overweave.remote.undo import NOTES
+from overweave.remote.undo import UNDO_FOLDER
 
 SWARMS = {"backend": SWARM, "store": {}}
 
@@ -43,7 +43,7 @@ def test_a_host_that_lets_others_into_its_swarm_keeps_no_note_of_that(tmp_path):
         for folder in ("/etc/systemd/system/multi-user.target.wants", "/var/lib"):
             host.path(folder).mkdir(parents=True)
     hosts.begin()
-    world = World(hosts.hosts, FakeStore(), hosts.clock, Cancel(), lambda host, text: None)
+    world = StepContext(hosts.hosts, FakeStore(), hosts.clock, Cancel(), lambda host, text: None)
     apply(make_plan(Stage("worker", (hosts.join("b"),), guarded=True)), world)
     assert hosts.member("b").active
-    assert [host.path(NOTES).exists() for host in hosts.hosts.values()] == [False] * 3
+    assert [host.path(UNDO_FOLDER).exists() for host in hosts.hosts.values()] == [False] * 3

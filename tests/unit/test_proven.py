@@ -13,8 +13,8 @@ from tests.golden.test_plans import deployed
 from overweave.core.errors import Refused
 from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel
-from overweave.overlay.proof import noted
 from overweave.overlay.proof import place as proof_place
+from overweave.overlay.proof import proof_record
 from overweave.overlay.proof.choice import OVERLAY_ONLY, choose
 
 
@@ -27,7 +27,7 @@ def swarm(tmp_path):
 
 
 def note(session, facts):
-    noted.write_note(session, noted.fingerprint(session, facts).encode())
+    proof_record.write_record(session, proof_record.fingerprint(session, facts).encode())
 
 
 @pytest.mark.parametrize(("leader", "what"), [(None, "does not answer"), ("", "has no leader")])
@@ -48,23 +48,23 @@ def test_while_the_store_is_away_nobody_says_that_the_network_is_to_be_made(lead
 def test_a_proof_is_remembered_and_forgotten_by_all_hosts(swarm):
     session, site = swarm
     facts = site.facts()
-    assert not noted.noted(session, facts)
+    assert not proof_record.is_proven(session, facts)
     note(session, facts)
-    assert noted.noted(session, facts)
+    assert proof_record.is_proven(session, facts)
     for host in session.hosts.values():
-        assert host.path(f"{noted.NOTES}/overweave").is_file()
+        assert host.path(f"{proof_record.PROOF_RECORDS}/overweave").is_file()
     for _ in range(2):  # what is forgotten already is no error
-        noted.forget_proof(session)
-        assert not noted.noted(session, facts)
-    assert not any(host.path(noted.NOTES).exists() for host in session.hosts.values())
+        proof_record.forget_proof(session)
+        assert not proof_record.is_proven(session, facts)
+    assert not any(host.path(proof_record.PROOF_RECORDS).exists() for host in session.hosts.values())
 
 
 def test_a_proof_of_another_network_stays(swarm):
     session, site = swarm
-    other = session.hosts["host1"].path(f"{noted.NOTES}/other")
+    other = session.hosts["host1"].path(f"{proof_record.PROOF_RECORDS}/other")
     note(session, site.facts())
     other.write_text("x")
-    noted.forget_proof(session)
+    proof_record.forget_proof(session)
     assert other.read_text() == "x"
 
 
@@ -72,26 +72,26 @@ def test_a_proof_of_another_network_stays(swarm):
 def test_it_was_proven_only_where_every_host_says_so_of_this_very_state(swarm, content):
     session, site = swarm
     note(session, site.facts())
-    path = session.hosts["host2"].path(f"{noted.NOTES}/overweave")
+    path = session.hosts["host2"].path(f"{proof_record.PROOF_RECORDS}/overweave")
     if content is None:
         path.unlink()
     else:
         path.write_text(content)
-    assert not noted.noted(session, site.facts())
+    assert not proof_record.is_proven(session, site.facts())
 
 
 def test_a_host_that_does_not_say_so_has_no_proof(swarm):
     session, site = swarm
     note(session, site.facts())
     session.hosts["host2"].gone = True
-    assert not noted.noted(session, site.facts())
+    assert not proof_record.is_proven(session, site.facts())
 
 
 def test_a_proof_is_of_the_hosts_as_they_were(swarm):
     session, site = swarm
     note(session, site.facts())
     site.boxes["host3"].started += 1
-    assert not noted.noted(session, site.facts())
+    assert not proof_record.is_proven(session, site.facts())
 
 
 def test_a_network_that_nothing_on_a_worker_uses_is_there_all_the_same():
@@ -126,4 +126,4 @@ def test_of_one_host_no_proof_is_remembered(swarm):
     session, site = swarm
     session.fleet = replace(site.fleet, hosts=site.fleet.hosts[:1])
     note(session, site.facts())
-    assert not noted.noted(session, site.facts())
+    assert not proof_record.is_proven(session, site.facts())

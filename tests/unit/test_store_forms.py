@@ -10,7 +10,7 @@ from tests.contract.fakes import FakeClock, FakeHost, FakeStore
 from overweave.core.errors import OverweaveError
 from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel
-from overweave.remote.apply.world import World
+from overweave.remote.apply.fleet_context import StepContext
 from overweave.remote.facts.store.service import UNIT, UNIT_FILE
 from overweave.remote.steps import (
     ForgetQuorum,
@@ -80,7 +80,7 @@ class Place:
         self.host.engine.container = lambda name: {"RestartCount": 0}
 
     def do(self, step):
-        world = World({"h": self.host}, FakeStore(), FakeClock(), Cancel(), lambda host, text: None)
+        world = StepContext({"h": self.host}, FakeStore(), FakeClock(), Cancel(), lambda host, text: None)
         step.run(world)
 
     @property

@@ -10,8 +10,8 @@ from tests.contract.fakes import FakeClock, FakeHost, FakeStore
 from overweave.core.errors import DeadlineExceeded, OverweaveError, Refused, StoreError
 from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel
+from overweave.remote.apply.fleet_context import StepContext
 from overweave.remote.apply.run import apply
-from overweave.remote.apply.world import World
 from overweave.remote.steps import (
     AwaitAgent,
     CheckVersion,
@@ -124,7 +124,7 @@ class Fleet:
             host.engine.container = lambda name: {"Name": name, "RestartCount": 0}
 
     def do(self, *steps):
-        world = World(
+        world = StepContext(
             self.hosts,
             self.quorum.agent("a"),
             self.clock,

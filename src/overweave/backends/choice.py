@@ -7,10 +7,11 @@ If no backend fits all hosts, the choice is the best store, and preflight names 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.findings import Finding
+from overweave.core.frozen import frozen
 from overweave.core.model import CONSUL, ETCD, SWARM, TITLES, Fleet
 from overweave.core.protocols import Progress
 from overweave.overlay.preflight.engine_settings import forbidding_swarm
@@ -76,7 +77,7 @@ def no_swarm(host: HostFacts, engine: Engine) -> str:
     return next((setting.reason for setting in forbidding_swarm(host)), "")
 
 
-@dataclass(frozen=True)
+@frozen
 class Ability:
     """The backends of one host's engine: ``cannot`` has the reason for each that does not work, ``uses`` is
     the one in use, "" for none. ``advisories`` has the sources of known faults that harm the overlay."""
@@ -88,7 +89,7 @@ class Ability:
     advisories: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True)
+@frozen
 class Abilities:
     """The backends of all hosts. ``chosen`` is the one that ``auto`` stands for, and ``why``; ``fits``: all
     hosts can use it."""

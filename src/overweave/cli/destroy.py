@@ -19,7 +19,7 @@ from overweave.hosts import destroy
 from overweave.inventory.hosts_option import parse_host
 from overweave.networks.declared.removal import without_listed
 from overweave.overlay.bench.untune import make_untuning
-from overweave.overlay.restarts import told_of_deleted
+from overweave.overlay.restarts import describe_deleted
 from overweave.remote.steps import Plan
 
 from .executor import FleetContext, Section, cluster_task
@@ -68,7 +68,7 @@ def destroy_overlay(c: FleetContext, options: Options = DESTROYING, dead: str = 
         hosts = listed_first(session.fleet.names, 5)
         question = [f"This removes the overlay from {hosts}."]
         question += [f"Continue only if {', '.join(names)} won't come back."] if names else []
-        confirm(" ".join([*question, *told_of_deleted(plan)]), yes=options.yes)
+        confirm(" ".join([*question, *describe_deleted(plan)]), yes=options.yes)
         destroy.tear_down(session, plan, make)
         run.print(f"the overlay is removed from {hosts}")
         if (store := session.fleet.store).external:

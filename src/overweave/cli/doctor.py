@@ -85,7 +85,7 @@ def repair(c: FleetContext, options: Options = CHANGING, gone: list[str] | None 
             return
         result = repair_faults(
             run.session,
-            changes.world(run.session),
+            changes.step_context(run.session),
             lambda checkup, plan: run.print(Group(text.checkup(checkup), run.text_of(plan))),
             lambda plan: confirm(stops(plan), yes=options.yes, otherwise=UNASKED),
             lost,

@@ -69,7 +69,7 @@ def _apply_in_turn(run: Run, plans: Iterable[Plan]) -> None:
         return
     one_by_one(
         plans,
-        act=lambda plan: apply(plan, changes.world(run.session)),
+        act=lambda plan: apply(plan, changes.step_context(run.session)),
         proven=lambda: changes.proven(run.session, gather_facts(run.session)),
         progress=run.progress,
         yes=run.options.yes,

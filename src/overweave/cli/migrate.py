@@ -10,7 +10,7 @@ from rich.text import Text
 from overweave.cli.report import migration, text
 from overweave.core.errors import UsageError
 from overweave.core.model import CONSUL, SWARM
-from overweave.hosts.migrate.run import carry_out, finish_migration, make_finish, make_migration
+from overweave.hosts.migrate.run import apply_migration, finish_migration, make_finish, make_migration
 from overweave.hosts.migrate.turn import Turn
 from overweave.overlay.session import Session
 
@@ -78,7 +78,7 @@ def _move(run: Run, to: str) -> None:
         if turn.host in hosts:
             run.progress(turn.host, f"moving this host: {hosts.index(turn.host) + 1} of {len(hosts)}")
 
-    matrix = carry_out(run.session, moves, before)
+    matrix = apply_migration(run.session, moves, before)
     parts: list[RenderableType] = [text.proof(matrix)] if matrix else []
     if moves.turns:
         parts.append(Text(DONE[to]))

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from invoke.exceptions import Exit
 
-from overweave.overlay.proof.choice import NAMES, PATIENCE
+from overweave.core.frozen import frozen
+from overweave.overlay.proof.choice import NAMES, TIMEOUT
 
 NOT_PROVEN = 1
 """Exit code if the work was done, and its result is a failure."""
@@ -46,14 +47,14 @@ HELP = {
     "from-step": "start at this step; a runbook that stops names the step to continue with",
     "check": f"only checks whose name matches this regular expression: {', '.join(NAMES)}",
     "exclude": "skip checks whose name matches this regular expression",
-    "timeout": f"seconds that one check waits for an answer (default: {PATIENCE:g})",
+    "timeout": f"seconds that one check waits for an answer (default: {TIMEOUT:g})",
     "repeat": "how many times to test; every time must be green (default: 1)",
     "new-containers": "test between new containers instead of the anchors",
 }
 """The help of options with these names, for tasks that have no other."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Options:
     """If a task's parameter ``options`` has one of the groups below as its default, the task offers the
     group's ``names`` as options, and gets their values here. ``task`` is its name."""

@@ -19,6 +19,7 @@ from rich.text import Text
 from overweave.cli.report import not_asked, terminal
 from overweave.core.errors import UsageError
 from overweave.core.files import try_out, write_atomically
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.core.not_asked import NotAsked
 from overweave.overlay.proof.matrix import Matrix
@@ -41,7 +42,7 @@ class Pending:
 PENDING: ContextVar[Pending | None] = ContextVar("pending", default=None)
 
 
-@dataclass(frozen=True)
+@frozen
 class Reports:
     """The files for a result, by option."""
 

@@ -16,7 +16,7 @@ from overweave.core.not_asked import NotAsked, were_not_asked
 from overweave.overlay import deploy, restarts
 from overweave.overlay.doctor.silent import silent
 from overweave.overlay.layers import folded
-from overweave.overlay.proof.choice import PATIENCE, choose
+from overweave.overlay.proof.choice import TIMEOUT, choose
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.remote.steps import Plan, RemoveNetwork
@@ -164,7 +164,7 @@ def validate_overlay(
     options: Options = VALIDATING,
     check: str = "",
     exclude: str = "",
-    timeout: float = PATIENCE,
+    timeout: float = TIMEOUT,
     repeat: int = 1,
     new_containers: bool = False,
 ) -> None:
@@ -182,7 +182,7 @@ def validate_overlay(
     from overweave.overlay.validate import validate
 
     def prove(session: Session) -> Matrix:
-        if listed := run.of_wire(session.fleet):
+        if listed := run.declared_non_overlay(session.fleet):
             return run.validate(session, listed, chosen)
         return validate(session, chosen)
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from invoke.exceptions import Exit
 
 from overweave.core.errors import OverweaveError, UsageError
+from overweave.core.frozen import frozen
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 
 from . import catalogue
@@ -78,7 +79,7 @@ if not TYPE_CHECKING:  # mypy would accept any name
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
-@dataclass(frozen=True)
+@frozen
 class Step:
     """``name`` is for ``--from-step``, ``does`` describes the step. ``run`` stops the runbook by raising
     `Exit` if a proof is red or something is wrong, and `OverweaveError` if it can't do its work."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from rich.console import Group, RenderableType
 
 from overweave.cli.report import data, not_asked, terminal, text
 from overweave.core.findings import Finding
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet, Host
 from overweave.overlay.session import Session
 from overweave.remote.steps import Plan
@@ -24,7 +24,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-@dataclass(frozen=True)
+@frozen
 class Run:
     """A task's session, with its options."""
 
@@ -38,7 +38,7 @@ class Run:
 
     def gather(self, work: Callable[Concatenate[Session, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Do read-only work in the session. If hosts stop answering, it is repeated without them."""
-        return self.session.look(lambda: work(self.session, *args, **kwargs))
+        return self.session.read_only(lambda: work(self.session, *args, **kwargs))
 
     def text_of(self, plan: Plan, findings: Iterable[Finding] = ()) -> RenderableType:
         return Group(*text.findings(findings), text.plan(plan, self.session.fleet.names))

@@ -92,7 +92,9 @@ def open_session(
         stack.enter_context(marked(opened))
         if task:
             run = this_run(task)
-            opened.look(lambda: stack.enter_context(opened.locked(run, wait_lock, changes=not read_only)))
+            opened.read_only(
+                lambda: stack.enter_context(opened.locked(run, wait_lock, changes=not read_only))
+            )
         yield opened
 
 

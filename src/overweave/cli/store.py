@@ -8,10 +8,15 @@ from rich.console import Group
 
 from overweave.backends.cluster_store import store_facts
 from overweave.backends.cluster_store.backup import on_hosts, restore, save
-from overweave.backends.cluster_store.backup.file import beside_the_logs, may_write, read_backup, write_backup
+from overweave.backends.cluster_store.backup.file import (
+    automatic_backup_path,
+    may_write,
+    read_backup,
+    write_backup,
+)
 from overweave.backends.cluster_store.backup.format import Backup
 from overweave.backends.cluster_store.gather import gather_for_store
-from overweave.backends.cluster_store.rebuild.run import make_rebuild, write_lost_records
+from overweave.backends.cluster_store.rebuild.rebuild import make_rebuild, write_lost_records
 from overweave.cli.report import data, store_data, store_text, text
 from overweave.overlay import changes
 from overweave.overlay.doctor.fault import Checkup
@@ -48,7 +53,7 @@ def store_rebuild(c: FleetContext, options: Options = CHANGING) -> None:
         def ask(plan: Plan) -> bool:
             return run.ask(run.text_of(plan), "This will be written to the store.")
 
-        result = write_lost_records(session, changes.world(session), ask)
+        result = write_lost_records(session, changes.step_context(session), ask)
         if not result.plan:
             run.show(NOTHING, data.rebuilt(result.plan, progress.seconds))
             return
@@ -154,14 +159,14 @@ def store_restore(c: FleetContext, file: str, options: Options = CHANGING, force
         run.ask(shown, f"This replaces all data of the store by the backup {backup.about.summary}.")
 
         def keep(before: Backup) -> Path:
-            path = beside_the_logs(before.about.made)
+            path = automatic_backup_path(before.about.made)
             write_backup(path, before)
             return path
 
         def show_repair(checked: Checkup, repair: Plan) -> None:
             run.print(Group(text.checkup(checked), run.text_of(repair)))
 
-        result = restore.put_back(run.session, plan, keep, show_repair)
+        result = restore.restore_backup(run.session, plan, keep, show_repair)
         seconds = run.progress.seconds
         restored = store_text.restored(result.before, seconds)
         report = Group(text.checkup(result.repair.after), text.proof(result.matrix), restored)

@@ -78,7 +78,7 @@ def rotate_certificates(c: FleetContext, options: Options = CHANGING, batch: str
                 run.show_plan(plan)
                 return
             run.print(run.text_of(plan))
-            apply(plan, changes.world(session))
+            apply(plan, changes.step_context(session))
             matrix = changes.proven(session, gather_facts(session))
         else:
             if options.dry_run:
@@ -117,7 +117,7 @@ def renew(run: Run, plan: Plan, message: str) -> None:
     if run.options.dry_run:
         run.show_plan(plan)
         return
-    apply(plan, changes.world(run.session))
+    apply(plan, changes.step_context(run.session))
     run.show(message, data.plan(plan))
 
 

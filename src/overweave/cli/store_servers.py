@@ -9,7 +9,7 @@ from pathlib import Path
 from rich.console import Group
 from rich.text import Text
 
-from overweave.backends.cluster_store.backup.file import beside_the_logs, write_backup
+from overweave.backends.cluster_store.backup.file import automatic_backup_path, write_backup
 from overweave.backends.cluster_store.backup.format import Backup
 from overweave.backends.cluster_store.servers.run import (
     AddServers,
@@ -17,7 +17,7 @@ from overweave.backends.cluster_store.servers.run import (
     RemoveServer,
     ReplaceServer,
     carry_out,
-    look_at,
+    gather_servers,
     make_recovery,
     make_upgrade,
     plan_change,
@@ -115,7 +115,7 @@ def store_upgrade(c: FleetContext, image: str = "", options: Options = CHANGING)
     """
 
     def keep(before: Backup) -> Path:
-        path = beside_the_logs(before.about.made, before="upgrade")
+        path = automatic_backup_path(before.about.made, before="upgrade")
         write_backup(path, before)
         return path
 
@@ -166,9 +166,9 @@ def recover_quorum(
 def _recovery(session: Session, survivor: str) -> Iterator[tuple[Planned, str]]:
     """Each change with its question. The next one is planned after the caller has applied this one."""
     wanted = session.wanted
-    if not look_at(session)[1].leader:
+    if not gather_servers(session)[1].leader:
         yield make_recovery(session, wanted, survivor), f"The server of {survivor} continues alone."
-    while len(look_at(session)[1].servers) < wanted_servers(wanted):
+    while len(gather_servers(session)[1].servers) < wanted_servers(wanted):
         yield plan_change(session, wanted, AddServers()), "One more host gets a server."
 
 

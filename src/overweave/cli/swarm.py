@@ -125,7 +125,7 @@ def recover_swarm(
             if dry_run:
                 return
             confirm(f"The engine of {survivor} continues as the only manager, and restarts.", yes=yes)
-            apply(planned.plan, changes.world(session))
+            apply(planned.plan, changes.step_context(session))
             lost_quorum.forget(session, planned.gone)
         session.continue_with(lost_quorum.wanted(session.wanted))
         if dry_run:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import shlex
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
+
+from .frozen import frozen
 
 REDACTED = "[redacted]"
 
@@ -31,7 +33,7 @@ class Secret:
         return hash(self._value)
 
 
-@dataclass(frozen=True)
+@frozen
 class Command:
     """Words to run as root on a host, and bytes for its standard input.
 
@@ -56,7 +58,7 @@ class Command:
         return self.stdin.reveal().encode() if isinstance(self.stdin, Secret) else self.stdin
 
 
-@dataclass(frozen=True)
+@frozen
 class Query(Command):
     """A command that changes nothing. A ``Reader`` accepts only these.
 
@@ -98,7 +100,7 @@ def change_script(text: str, *arguments: str, stdin: bytes | Secret = b"") -> Ch
     return Change(("sh", "-c", text, "sh", *arguments), stdin)
 
 
-@dataclass(frozen=True)
+@frozen
 class Result:
     """The exit code and both streams of a command, decoded as UTF-8 with replacement."""
 

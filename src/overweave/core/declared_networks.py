@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import IPv4Address, IPv4Network
+
+from .frozen import frozen
 
 LABEL = "io.overweave.network"
 """Marks networks that Overweave created from an inventory's list. It never removes others."""
@@ -16,7 +18,7 @@ DEFAULT_MODES = {MACVLAN: "bridge", IPVLAN: "l2"}
 """The engine's default modes."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Subnet:
     """``ranges``: the part of the subnet that each host gives to containers, by host name; without one it is
     the whole subnet. ``reserved``: addresses that no host gives out, by name. ``shims``: addresses for the
@@ -29,7 +31,7 @@ class Subnet:
     shims: Mapping[str, IPv4Address] = field(default_factory=dict)
 
 
-@dataclass(frozen=True)
+@frozen
 class Joining:
     """A container that is to join a network; ``address`` is "" for any free one."""
 
@@ -39,7 +41,7 @@ class Joining:
     address: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class WantedNetwork:
     """``hosts``: the names of the hosts that have it. ``mtu`` in bytes is the underlay's for an overlay and
     the containers' for a bridge; None lets the deployment choose. ``attachable`` matters only for a swarm's

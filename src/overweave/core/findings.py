@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import Flag, StrEnum, auto
 
 from .errors import Refused
+from .frozen import frozen
 
 
 class Severity(StrEnum):
@@ -39,7 +40,7 @@ class Outage(Flag):
     """The others are the fault of neither end, and hold for its peer as well."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Finding:
     """``check`` is the name of the check, as in ``pairs.vxlan``. ``host`` is "" for the whole fleet; with
     ``peer`` the finding is about the direction from ``host`` to ``peer``. ``matters`` says what would break,
@@ -102,7 +103,7 @@ def refusals(findings: Iterable[Finding]) -> list[Refused]:
     return [finding.refusal() for finding in findings if finding.severity is Severity.ERROR]
 
 
-@dataclass(frozen=True)
+@frozen
 class Preflight:
     """The findings on ``hosts``, most severe first, and how many ``seconds`` the checks took."""
 

@@ -62,7 +62,11 @@ MOVED: dict[str, tuple[str, ...]] = {
     "waiting": ("core.waiting",),
 }
 """The former modules, and the modules that have their names now; none for a former package."""
-RENAMED = {"session": {"look": "gather_facts"}}
+RENAMED = {
+    "pipeline": {"world": "step_context"},
+    "session": {"look": "gather_facts"},
+    "store_changes": {"look_at": "gather_servers"},
+}
 """Former names in these modules, and what they are called now."""
 
 

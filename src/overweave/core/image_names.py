@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from .frozen import frozen
 
 HUB = ("docker.io", "index.docker.io")
 OFFICIAL = "library/"
 
 
-@dataclass(frozen=True)
+@frozen
 class ImageName:
     """A name in its parts. ``repository`` is as engines write it: without Docker Hub's own name, and without
     the folder of its official images. ``tag`` and ``digest`` are "" if the name has none."""

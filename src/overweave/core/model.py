@@ -6,12 +6,13 @@ import hashlib
 import json
 import re
 from collections.abc import Container, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import cached_property
 from ipaddress import IPv4Network
 from pathlib import Path
 
 from .declared_networks import WantedNetwork
+from .frozen import frozen
 from .image_names import listed_name
 
 MTU_OPTION = "com.docker.network.driver.mtu"
@@ -41,7 +42,7 @@ NO_JUMP = "none"
 """Connect directly to the host, whatever ~/.ssh/config says."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Access:
     """How ssh logs in to a host. ``None`` leaves the choice to ~/.ssh/config and ssh's defaults.
 
@@ -65,7 +66,7 @@ class Access:
     ssh_config: str = field(default="", repr=False, compare=False)
 
 
-@dataclass(frozen=True)
+@frozen
 class Host:
     """``advertise`` is an interface or an IP address of the host; None: the one that routes to the peers.
 
@@ -83,7 +84,7 @@ class Host:
     endpoint: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class Network:
     """``mtu`` is the underlay's, in bytes; None: the smallest of the hosts' advertise interfaces."""
 
@@ -101,7 +102,7 @@ PERIODS = {"hourly": 3600, "daily": 86400, "weekly": 7 * 86400}
 """Seconds between two backups, for systemd's own calendar words."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Schedule:
     """When the hosts with a server of the store back it up into their ``folder``, and how many backups they
     keep. ``every``: 30m, 6h, daily and the like, a systemd calendar expression, or `NEVER`."""
@@ -143,7 +144,7 @@ PORTS = {CONSUL: 8500, ETCD: 2379}
 """The default image and port of each kind of store."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Store:
     """``kind`` comes from the inventory if ``decided``, otherwise from the engines. ``options`` are merged
     into the store's configuration file. ``servers``: how many hosts have a server; None: chosen by the
@@ -203,7 +204,7 @@ class Store:
         return f"{self.external}:{self.port}"
 
 
-@dataclass(frozen=True)
+@frozen
 class Swarm:
     """``managers``: how many engines keep the swarm's state; None: chosen by the fleet's size. ``port``:
     VXLAN's UDP port. ``pool``: the range for networks that are created without a subnet; None: the engines'
@@ -215,7 +216,7 @@ class Swarm:
     autolock: bool | None = None
 
 
-@dataclass(frozen=True)
+@frozen
 class Tunnel:
     """A WireGuard tunnel between all hosts, with the whole overlay inside. ``port``: its UDP port on each
     host. ``subnet`` has the hosts' addresses in the tunnel; None: a range that is free on all hosts.
@@ -226,7 +227,7 @@ class Tunnel:
     keeping: frozenset[str] = frozenset()
 
 
-@dataclass(frozen=True)
+@frozen
 class Archive:
     """An image as a file, for hosts without a registry: the output of ``docker save``, an OCI archive, or a
     plain tar of a root file system.
@@ -239,7 +240,7 @@ class Archive:
     command: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True)
+@frozen
 class Images:
     """``probe`` needs busybox's ``sh``, ``ping``, ``nslookup``, ``nc`` and ``awk``."""
 
@@ -252,7 +253,7 @@ class Images:
         return next((archive for name, archive in self.archives.items() if listed_name(name) == wanted), None)
 
 
-@dataclass(frozen=True)
+@frozen
 class Fleet:
     """The hosts in their given order, and their wanted state. ``networks`` are those besides the overlay;
     None if the inventory has no such list. ``tunnel``: None for an overlay whose packets are not encrypted
@@ -338,7 +339,7 @@ class Fleet:
         return {host.name: host for host in reversed(self.hosts)}
 
 
-@dataclass(frozen=True)
+@frozen
 class Batch:
     """How many hosts may restart their engines at the same time: ``count`` hosts, or ``percent`` of the
     fleet."""

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 
 from .errors import ConnectionProblem, EngineSilent, FleetError, OverweaveError, Unreachable
+from .frozen import frozen
 from .parallel import Outcome
 
 
-@dataclass(frozen=True)
+@frozen
 class NotAsked:
     """``hosts`` are all hosts of the task, in order; ``errors`` says why some of them don't answer.
     ``addresses`` are those that the inventory has for them; ``store`` names those with a server of the

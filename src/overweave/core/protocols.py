@@ -7,11 +7,11 @@ methods raise errors from the `errors` tree, with ``host`` set.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, ParamSpec, Protocol, TypeVar
 
 from .command import Change, Query, Result, Secret
 from .errors import EngineError
+from .frozen import frozen
 from .model import MANAGER_PORT, Archive, Host
 
 P = ParamSpec("P")
@@ -24,7 +24,7 @@ Progress = Callable[[str, str], None]
 """Called with a host's name (or "") and a few words about what is happening there."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Record:
     """Something that was sent to a host, and its result, without the input and without secrets.
 

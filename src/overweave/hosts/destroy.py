@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 
 from overweave.core.command import query
 from overweave.core.errors import EngineSilent, FleetError, OverweaveError, Refused, refuse
 from overweave.core.findings import refusals
+from overweave.core.frozen import frozen
 from overweave.core.model import Host
 from overweave.core.not_asked import unanswered
 from overweave.core.parallel import each
-from overweave.networks.declared.removal import carries_listed, removal, without_listed
+from overweave.networks.declared.removal import has_declared_networks, removal, without_listed
 from overweave.overlay import python
 from overweave.overlay.addresses import own_addresses
 from overweave.overlay.backend import backend_of
-from overweave.overlay.changes import world
+from overweave.overlay.changes import step_context
 from overweave.overlay.converge import converge
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.leaving import answering
@@ -105,7 +105,7 @@ def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFac
 
     Raises `Refused` if containers are on these networks that Overweave did not connect.
     """
-    deployed = any(map(carries_listed, facts.hosts.values()))
+    deployed = any(map(has_declared_networks, facts.hosts.values()))
     if not deployed or not all(host.running for host in facts.hosts.values()):
         return Plan(), facts
     networks_of_hosts = each(
@@ -123,7 +123,9 @@ def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFac
 def tear_down(session: Session, plan: Plan, make: Callable[[Session, FleetFacts], Plan]) -> None:
     """Apply a teardown, and plan again until nothing is left: a stopped engine has to start first."""
     backend_of(session.fleet).removal.begin_destroy(session)
-    converge(plan, lambda one: apply(one, world(session)), lambda: make(session, gather_overlay(session)))
+    converge(
+        plan, lambda one: apply(one, step_context(session)), lambda: make(session, gather_overlay(session))
+    )
 
 
 def make_teardown_without(session: Session, facts: FleetFacts, dead: Sequence[Host]) -> Plan:
@@ -133,7 +135,7 @@ def make_teardown_without(session: Session, facts: FleetFacts, dead: Sequence[Ho
     return backend_of(facts.fleet).removal.plan_destroy_without(session, facts, _Dead(session, dead))
 
 
-@dataclass(frozen=True)
+@frozen
 class _Dead:
     session: Session
     hosts: Sequence[Host]

@@ -95,7 +95,7 @@ def leave_tunnel(session: Session, facts: FleetFacts, batch: Batch, before: Befo
     facts = gather_facts(session) if stages else facts
     # One after the other: the move can be rolled back only while the tunnel is there.
     for plan in filter(None, (move_out(facts, batch), remove(facts, facts.fleet.names))):
-        apply(plan, changes.world(session))
+        apply(plan, changes.step_context(session))
         stages += plan.stages
     session = session.with_fleet(replace(session.fleet, tunnel=None))
     return Plan(tuple(stages)), changes.proven(session, gather_facts(session))

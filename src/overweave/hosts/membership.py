@@ -7,12 +7,13 @@ Each task has a function that only plans, and one that applies and proves. Both 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 
 from overweave.core.errors import Refused, refuse
+from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Host
-from overweave.networks.declared.removal import carries_listed, departing
+from overweave.networks.declared.removal import departing, has_declared_networks
 from overweave.overlay import changes, deploy, python
 from overweave.overlay.backend import backend_of
 from overweave.overlay.converge import converge
@@ -20,12 +21,12 @@ from overweave.overlay.doctor import repair
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.leaving import WHY, gather_live
 from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.proof.noted import noted
+from overweave.overlay.proof.proof_record import is_proven
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel import phases as tunnel
 from overweave.overlay.tunnel.connections import lost_address
+from overweave.remote.apply.fleet_context import Done
 from overweave.remote.apply.run import apply
-from overweave.remote.apply.world import Done
 from overweave.remote.facts import networks
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import Plan, Stage
@@ -37,7 +38,7 @@ Before = Callable[[Plan], None]
 """Called with the plan before anything changes. It may raise to stop there."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Change:
     """``address`` is the removed host's, "" if nobody knew it. ``matrix`` is None if the hosts already have a
     proof of this very state, or if the network does not exist."""
@@ -62,7 +63,7 @@ def add(session: Session, names: Collection[str], before: Before) -> Change:
     if deployment.plan:
         # An engine writes no FDB entry for a new container if it still remembers an earlier one with the same
         # address and VTEP, even one on another machine (measured). The first packets hide that.
-        repair.repair_entries(session, changes.world(session))
+        repair.repair_entries(session, changes.step_context(session))
     return Change(deployment.plan, deployment.done, "", deployment.matrix)
 
 
@@ -85,7 +86,7 @@ def make_leave(
 
 def _remove_listed_networks(session: Session, live: Live, name: str) -> tuple[Stage, ...]:
     """Those of the inventory. Raises `Refused` if containers are on them that Overweave did not connect."""
-    if not carries_listed(live.facts.hosts[name]):
+    if not has_declared_networks(live.facts.hosts[name]):
         return ()
     host_networks = networks.gather_networks(session.hosts[name], devices=False)
     reconciliation = departing(live.facts, host_networks, WHY)
@@ -153,7 +154,7 @@ def _until_gone(session: Session, plan: Plan, address: str, make: Callable[..., 
     done = Done()
     applied = converge(
         plan,
-        lambda one: apply(one, changes.world(session), done),
+        lambda one: apply(one, changes.step_context(session), done),
         lambda: make(address=address)[0],
         rounds=ROUNDS,
         left="the host has left traces",
@@ -172,6 +173,6 @@ def _prove_others(session: Session, names: Collection[str], change: Change) -> C
     if not all(host.network(network) for host in facts.hosts.values()):
         session.progress("", f"no proof: network {network} is missing on some of the other hosts")
         return change
-    if not change.plan and noted(rest, facts):
+    if not change.plan and is_proven(rest, facts):
         return change
     return replace(change, matrix=changes.proven(rest, facts))

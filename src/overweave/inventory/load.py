@@ -5,13 +5,14 @@ from __future__ import annotations
 import gc
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from pathlib import Path
 from typing import Any
 
 from pydantic import ValidationError
 
 from overweave.core.errors import InventoryError
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 
 from . import ansible
@@ -27,7 +28,7 @@ from .yaml_text import line_of
 Hosts = Mapping[str, Mapping[str, Any]]
 
 
-@dataclass(frozen=True)
+@frozen
 class Inventory:
     """What was read. ``format`` is the name of its format, ``given`` its content, and ``groups`` has names
     for several hosts. ``unusable`` says why some hosts can't be used, which matters only if they are chosen.

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any
 
 from overweave.core.errors import InventoryError
+from overweave.core.frozen import frozen
 
 DEPTH_LIMIT = 100
 """The deepest that values may be nested."""
@@ -33,7 +34,7 @@ class Plain(str):
         return str(self) if NUMBER.fullmatch(self) else super().__repr__()
 
 
-@dataclass(frozen=True)
+@frozen
 class Reading:
     """``data`` is the mapping of an inventory, and ``format`` the name of the format. The hosts of another
     tool's list are judged one by one: ``unusable`` says why some can't be used, ``left_out`` why some don't

@@ -10,11 +10,11 @@ import os
 import re
 import subprocess
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
 from overweave.core.command import Command
 from overweave.core.errors import CommandFailed, LabUnavailable, UsageError
+from overweave.core.frozen import frozen
 
 from . import ssh_config
 
@@ -23,7 +23,7 @@ RUNNING = "running"
 ABSENT = "not_created"
 
 
-@dataclass(frozen=True)
+@frozen
 class Machine:
     """``provider`` is the name of the program that runs the machine. ``state`` is the provider's word for its
     state, except for `RUNNING` and `ABSENT`, which are Vagrant's."""

@@ -15,13 +15,13 @@ import platform
 import shutil
 import tarfile
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 from overweave.core.errors import LabUnavailable
 from overweave.core.files import write_atomically
+from overweave.core.frozen import frozen
 
 from . import inventory as lab_inventory
 from . import requirements
@@ -67,7 +67,7 @@ end
 """
 
 
-@dataclass(frozen=True)
+@frozen
 class Box:
     """A finished box. ``catalog`` is the file for ``vagrant box add``; ``inventory`` lists the container
     images that come with it, for machines without the Internet."""

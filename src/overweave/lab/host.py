@@ -7,12 +7,12 @@ import shutil
 import signal
 import uuid
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 from overweave.core.command import Command, Result
 from overweave.core.errors import ConnectionProblem, OverweaveError
 from overweave.core.files import write_atomically
+from overweave.core.frozen import frozen
 
 from . import cgroups, network, packages, process
 from .image import Image
@@ -45,7 +45,7 @@ exec unshare --mount --propagation slave sh -c '
 """
 
 
-@dataclass(frozen=True)
+@frozen
 class LabHost:
     """A host of a lab, running or not."""
 

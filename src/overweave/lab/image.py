@@ -7,11 +7,12 @@ import inspect
 import json
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from pathlib import Path
 
 from overweave.core.errors import LabUnavailable
 from overweave.core.files import write_atomically
+from overweave.core.frozen import frozen
 
 from . import archives, recipe
 from .locking import locked
@@ -23,7 +24,7 @@ DATES = ("Acquire::Check-Valid-Until", "Acquire::Check-Date")
 """Apt settings for a frozen mirror, whose package lists have expired."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Image:
     """A finished image in the cache."""
 

@@ -7,12 +7,13 @@ import shutil
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from ipaddress import IPv4Network
 from pathlib import Path
 
 from overweave.core.errors import LabUnavailable, UsageError
 from overweave.core.files import write_atomically
+from overweave.core.frozen import frozen
 
 from . import cgroups, image, network, packages, recipe, requirements
 from . import inventory as lab_inventory
@@ -32,7 +33,7 @@ def _silent(_: str) -> None:
     pass
 
 
-@dataclass(frozen=True)
+@frozen
 class Lab:
     """A lab. Its hosts may be off."""
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TypedDict
 
 from overweave.core.files import write_atomically
+from overweave.core.frozen import frozen
 
 from .locking import locked
 from .shell import run
@@ -39,7 +39,7 @@ class _Record(TypedDict):
     netns: bool
 
 
-@dataclass(frozen=True)
+@frozen
 class Machine:
     """``limits`` and ``netns`` are the kernel's folders. ``shared`` is for labs of all state folders, and is
     gone after a reboot, like the changed limits."""

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 
 from overweave.core.errors import UsageError
+from overweave.core.frozen import frozen
 
 SUDO_PASSWORD = "overweave-lab"  # noqa: S105 - of a throw-away host that only this machine can reach
 """The sudo password of the user ``pwops``."""
@@ -109,7 +109,7 @@ ln -s ../lab-cgroups.service /etc/systemd/system/multi-user.target.wants/lab-cgr
 """
 
 
-@dataclass(frozen=True)
+@frozen
 class Recipe:
     """``suite`` and ``packages`` are Debian's. ``customize`` is a shell script that runs in the image, and
     ``files`` maps a path in the image to (mode, text). ``unified``: its systemd supports only version 2 of

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import os
 import re
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
 from overweave.core.errors import LabUnavailable, UsageError
 from overweave.core.files import write_atomically
+from overweave.core.frozen import frozen
 
 from .recipe import DEFAULT
 
@@ -78,7 +79,7 @@ def parse_subnet(text: str) -> IPv4Network:
         ) from None
 
 
-@dataclass(frozen=True)
+@frozen
 class Spec:
     """The hosts take the ``engines`` in turn. ``images`` are the folders of their images in the cache, and
     ``cgroups`` the lab's folders in this machine's control groups. ``behind_nat``: the numbers of the hosts

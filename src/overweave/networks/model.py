@@ -7,10 +7,12 @@ sandbox to a network, and the endpoints of a *network* reach each other.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
+
+from overweave.core.frozen import frozen
 
 
-@dataclass(frozen=True)
+@frozen
 class Presence:
     """A network on one host. ``vnis`` come from its vxlan devices there and from its engine.
 
@@ -25,7 +27,7 @@ class Presence:
     listed: bool = True
 
 
-@dataclass(frozen=True)
+@frozen
 class Row:
     """One network of all hosts, or local ones with the same name, driver and flags. ``driver`` and ``scope``
     are "" if no engine listed the network.
@@ -41,7 +43,7 @@ class Row:
     elsewhere: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True)
+@frozen
 class Device:
     """``peer`` is the index of the other end or of the parent; ``master`` is the bridge that the device is
     in."""
@@ -57,7 +59,7 @@ class Device:
     master: str
 
 
-@dataclass(frozen=True)
+@frozen
 class Vxlan:
     """``port`` is UDP. ``peers`` counts the MACs that are forwarded to each other host's address."""
 
@@ -67,7 +69,7 @@ class Vxlan:
     peers: Mapping[str, int]
 
 
-@dataclass(frozen=True)
+@frozen
 class Endpoint:
     """``holder`` is the container, or the engine's name for a sandbox of its own, "" for none. ``interface``
     is in the sandbox, and ``port`` is the other end of its veth pair, on the host or in the overlay's
@@ -86,7 +88,7 @@ class Endpoint:
     wrong: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True)
+@frozen
 class NetworkTree:
     """``namespace`` is an overlay's own, "" for other networks. ``waiting`` are stopped containers that join
     the network when they start."""
@@ -106,8 +108,8 @@ class NetworkTree:
     wrong: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True)
-class Member:
+@frozen
+class SandboxMember:
     """A container in a sandbox. ``joined``: it shares another one's, as with ``--network container:``."""
 
     name: str
@@ -115,7 +117,7 @@ class Member:
     joined: bool
 
 
-@dataclass(frozen=True)
+@frozen
 class Sandbox:
     """``key`` is its name in Docker's folder of namespaces. ``own``: it is the host's own network.
     ``name_servers`` come from the containers' resolv.conf. ``waiting`` are stopped containers that will share
@@ -124,14 +126,14 @@ class Sandbox:
     key: str
     inode: int
     own: bool
-    members: tuple[Member, ...]
+    members: tuple[SandboxMember, ...]
     name_servers: tuple[str, ...]
     devices: tuple[Device, ...]
     waiting: tuple[str, ...] = ()
     wrong: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True)
+@frozen
 class HostTree:
     host: str
     networks: tuple[NetworkTree, ...]
@@ -149,7 +151,7 @@ class HostTree:
         return next((s for s in self.sandboxes if key and s.key == key), None)
 
 
-@dataclass(frozen=True)
+@frozen
 class Overview:
     """``hosts`` are all that were asked. ``problems`` says why some answered only in part, or not at all.
     ``trees`` is None if nobody wants them. ``wrong`` are hosts, each with a fault; without trees, only those

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 
+from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED, VNIS_OPTION
 from overweave.remote.facts import namespaces
 from overweave.remote.facts.containers import ContainerFact
 from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.namespaces import Namespace
-from overweave.remote.facts.networks import HostNetworks, Plug
+from overweave.remote.facts.networks import HostNetworks, NetworkEndpoint
 
 UNKNOWN = ""
 """Driver and scope of a network that its engine does not list."""
@@ -18,17 +18,17 @@ RESERVED = {"bridge": "bridge", "host": "host", "none": "null"}
 """Drivers of the networks with reserved names."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Attached:
     """An endpoint on a host, as its network or its container lists it. ``container`` is None for the engine's
     own sandboxes, and for endpoints that belong to nobody. Those have the ``holder`` ""."""
 
-    plug: Plug
+    plug: NetworkEndpoint
     container: ContainerFact | None
     holder: str
 
 
-@dataclass(frozen=True)
+@frozen
 class Record:
     """``attached`` are the network's endpoints on this host, ``foreign`` those elsewhere. ``without`` has a
     fault for each running container that lacks its endpoint; ``waiting`` are stopped containers."""
@@ -37,7 +37,7 @@ class Record:
     listed: bool
     space: Namespace | None
     attached: tuple[Attached, ...]
-    foreign: tuple[Plug, ...]
+    foreign: tuple[NetworkEndpoint, ...]
     without: tuple[str, ...]
     waiting: tuple[str, ...]
 
@@ -65,7 +65,7 @@ class Record:
         return (*(describe_stale(one.plug) for one in self.attached if not one.holder), *self.without)
 
 
-def describe_stale(plug: Plug) -> str:
+def describe_stale(plug: NetworkEndpoint) -> str:
     return f"endpoint {plug.id[:12]} ({plug.name}): no container has it"
 
 
@@ -87,7 +87,9 @@ def _unlisted(host: HostNetworks, name: str, id: str) -> NetworkFact:
     return NetworkFact(id, name, driver, "local" if name in RESERVED else UNKNOWN, (), {})
 
 
-def _record(host: HostNetworks, fact: NetworkFact, plugs: tuple[Plug, ...], *, listed: bool) -> Record:
+def _record(
+    host: HostNetworks, fact: NetworkFact, plugs: tuple[NetworkEndpoint, ...], *, listed: bool
+) -> Record:
     by_id = {c.id: c for c in host.containers or ()}
     by_endpoint: dict[str, Attached] = {}
     without: list[str] = []
@@ -101,7 +103,7 @@ def _record(host: HostNetworks, fact: NetworkFact, plugs: tuple[Plug, ...], *, l
                 continue
             if endpoint.id:
                 address = f"{endpoint.address}/{endpoint.prefix}" if endpoint.address else ""
-                plug = Plug(endpoint.id, container.name, container.id, address, endpoint.mac)
+                plug = NetworkEndpoint(endpoint.id, container.name, container.id, address, endpoint.mac)
                 by_endpoint[endpoint.id] = Attached(plug, container, container.name)
             else:
                 # A container that restarts over and over counts as running, but has no process in between.

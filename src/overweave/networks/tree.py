@@ -13,7 +13,7 @@ from overweave.remote.facts.containers import SHARES, ContainerFact
 from overweave.remote.facts.namespaces import HOST, Link, Namespace
 from overweave.remote.facts.networks import HostNetworks
 
-from .model import Device, Endpoint, HostTree, Member, NetworkTree, Sandbox, Vxlan
+from .model import Device, Endpoint, HostTree, NetworkTree, Sandbox, SandboxMember, Vxlan
 from .records import Attached, Record, describe_stale
 
 BRIDGE_NAME = "com.docker.network.bridge.name"
@@ -187,7 +187,7 @@ def _sandbox(host: HostNetworks, key: str, members: Sequence[ContainerFact]) -> 
         key=key,
         inode=inode,
         own=key == DEFAULT or (own is not None and inode == own.inode),
-        members=tuple(Member(c.name, c.pid, bool(c.shares)) for c in members),
+        members=tuple(SandboxMember(c.name, c.pid, bool(c.shares)) for c in members),
         name_servers=tuple(servers),
         # The host has too many devices to show, and they belong to no container.
         devices=_devices(space) if space and key != DEFAULT else (),

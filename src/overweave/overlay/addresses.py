@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from ipaddress import IPv4Interface, IPv6Interface, ip_address
 from types import MappingProxyType
 
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6
 from overweave.core.model import Host, Tunnel
 from overweave.remote.facts.fleet import FleetFacts
@@ -27,7 +28,7 @@ Hosts = Mapping[str, tuple[Host, Interfaces, str]]
 """By name: the host in the inventory, its interfaces, and the address that ssh connects to."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Advertise:
     """The address that a host advertises. ``setting``: the interface if the inventory names one, else the
     address."""
@@ -225,7 +226,7 @@ def underlay_addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], list[Re
         return {}, [refusal]
     if not fleet.tunnel:
         members = {
-            n: h.advertised for n, h in hosts.items() if backend.keeps_addresses and backend.carries(h)
+            n: h.advertised for n, h in hosts.items() if backend.keeps_addresses and backend.is_member(h)
         }
         return choose_addresses(
             {n: (fleet.host(n), h.interfaces, h.reached_at) for n, h in hosts.items()}, members

@@ -47,7 +47,7 @@ class Backend(ABC):
     """A host keeps the address with which it joined, whatever the inventory says later."""
     ipv6 = False
     """Hosts may advertise IPv6 addresses."""
-    settle_seconds = SETTLE_SECONDS
+    convergence_seconds = SETTLE_SECONDS
     """How long engines may take to learn of each other's containers after a change."""
 
     instead_of_store = "`fab status` shows its state"
@@ -88,12 +88,12 @@ class Backend(ABC):
     # Topology. Pure.
 
     @abstractmethod
-    def carries(self, host: HostFacts) -> bool:
+    def is_member(self, host: HostFacts) -> bool:
         """Whether a host's running engine takes part."""
 
     def creates_networks(self, host: HostFacts) -> bool:
         """Whether a host's engine can create and remove networks that span the hosts."""
-        return self.carries(host)
+        return self.is_member(host)
 
     def images(self, fleet: Fleet) -> tuple[str, ...]:
         """The images that its deployments bring to hosts, besides the probe's."""
@@ -166,12 +166,12 @@ class Backend(ABC):
 
     def write_proof(self, session: Session, value: bytes) -> None:
         """Keep the fingerprint of a green proof; an empty one removes it."""
-        from .proof.noted import write_on_hosts
+        from .proof.proof_record import write_on_hosts
 
         write_on_hosts(session, value)
 
     def has_proof(self, session: Session, facts: FleetFacts, value: bytes) -> bool:
-        from .proof.noted import is_on_hosts
+        from .proof.proof_record import is_on_hosts
 
         return is_on_hosts(session, value)
 

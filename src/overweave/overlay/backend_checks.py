@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import TYPE_CHECKING, TypeVar
 
 from overweave.core.findings import Severity
+from overweave.core.frozen import frozen
 from overweave.remote.steps import Plan, Step
 
 if TYPE_CHECKING:
@@ -37,7 +38,7 @@ def merged(shared: Iterable[C], added: Added[C]) -> list[C]:
     return checks
 
 
-@dataclass(frozen=True)
+@frozen
 class Vnis:
     """How a backend assigns VNIs.
 
@@ -69,7 +70,7 @@ class Checks:
     def doctor(self) -> Added[DoctorCheck]:
         return {}
 
-    def standing(self) -> Sequence[Check]:
+    def preflight_in_doctor(self) -> Sequence[Check]:
         """Checks of preflight that doctor runs, too."""
         return ()
 

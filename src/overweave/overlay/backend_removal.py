@@ -17,7 +17,7 @@ from . import occupied
 from .changes import proven
 from .deploy import deploy
 from .proof.matrix import Matrix
-from .proof.noted import forget_proof
+from .proof.proof_record import forget_proof
 from .session import Session
 
 

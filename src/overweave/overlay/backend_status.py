@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import ClassVar
 
+from overweave.core.frozen import frozen
 from overweave.remote.facts.fleet import FleetFacts
 
 
-@dataclass(frozen=True)
+@frozen
 class Membership:
     """``sees``: how many other engines a host sees alive. ``role``: its part of the control plane, in words.
     ``down``: what is wrong with that, "" for nothing."""
@@ -19,7 +19,7 @@ class Membership:
     down: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class Words:
     """``member``: a host that runs a part of the control plane. ``runs_it``: what such a host does, after
     "none of these hosts". ``label`` precedes the summary. ``gossip``: the report has a line on it."""
@@ -41,7 +41,7 @@ class Status:
     def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
         from .backend import backend_of
 
-        members = {name for name, host in facts.hosts.items() if backend_of(facts.fleet).carries(host)}
+        members = {name for name, host in facts.hosts.items() if backend_of(facts.fleet).is_member(host)}
         outside = Membership(False, 0, down="the engine is not part of the overlay")
         return {n: Membership(True, len(members) - 1) if n in members else outside for n in facts.fleet.names}
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import NoReturn, cast
 
 from overweave.core.errors import OverweaveError
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.core.protocols import unless_gone
 from overweave.core.store_protocols import KeyValue
@@ -16,8 +16,8 @@ from overweave.overlay.proof.again import prove_until_settled
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import CHECKS, Matrix, Pair
 from overweave.overlay.proof.run import prove
+from overweave.remote.apply.fleet_context import StepContext
 from overweave.remote.apply.run import apply
-from overweave.remote.apply.world import World
 from overweave.remote.facts.engine import parse_network
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RemoveContainer, RemoveNetwork, RunContainer, Stage
@@ -31,7 +31,7 @@ from .session import Session
 from .tunnel.move import unrouted
 
 
-@dataclass(frozen=True)
+@frozen
 class _NoStore:
     fleet: Fleet
 
@@ -39,7 +39,7 @@ class _NoStore:
         raise no_store(self.fleet)
 
 
-def world(session: Session) -> World:
+def step_context(session: Session) -> StepContext:
     """What `apply` needs. A health gate can have the pairs of its hosts proven."""
 
     def prove_pairs_of(hosts: Sequence[str]) -> None:
@@ -58,7 +58,7 @@ def world(session: Session) -> World:
     def store(at: str = "") -> KeyValue:
         return backend_of(session.fleet).store(session, at) or cast(KeyValue, _NoStore(session.fleet))
 
-    return World(
+    return StepContext(
         session.hosts,
         store(),
         session.clock,
@@ -88,10 +88,10 @@ def proven(session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY) -
     known = [facts]
     return prove_until_settled(
         lambda: prove(session, known.pop() if known else gather_facts(session), choice),
-        lambda: repair.repair_entries(session, world(session)),
+        lambda: repair.repair_entries(session, step_context(session)),
         clock=session.clock,
         progress=session.progress,
-        seconds=backend_of(session.fleet).settle_seconds,
+        seconds=backend_of(session.fleet).convergence_seconds,
     )
 
 
@@ -106,7 +106,9 @@ def bring_back_anchors(session: Session, plan: Plan, failed: OverweaveError) -> 
         try:
             network = unless_gone(session.hosts[removal.host].engine.network, name)
             if network is not None:
-                apply(Plan((Stage("anchors", tuple(_missing_anchors(session, plan))),)), world(session))
+                apply(
+                    Plan((Stage("anchors", tuple(_missing_anchors(session, plan))),)), step_context(session)
+                )
         except OverweaveError as e:
             failed.also.append(f"network {name} may lack its anchors: {e.message}")
             return

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 
 from overweave.core.errors import OverweaveError, refuse
 from overweave.core.findings import Finding, Preflight, Severity
+from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.overlay.preflight.checks import findings
 from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.proof.noted import noted
-from overweave.remote.apply.world import Done
+from overweave.overlay.proof.proof_record import is_proven
+from overweave.remote.apply.fleet_context import Done
 from overweave.remote.clients.image_archive import verify
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, ProvideImage
@@ -29,7 +30,7 @@ from .session import Session
 from .tunnel.relays import relays_of
 
 
-@dataclass(frozen=True)
+@frozen
 class Deployment:
     """``plan`` is the first one, and empty if nothing had to change. ``matrix`` is None if an earlier proof
     of this very state still holds."""
@@ -58,17 +59,17 @@ def deploy(
     make = partial(make_deployment, session, replace_network=replace_network, batch=batch, about=about)
     plan = make(facts, checked=checked)
     surveyed, done = facts, Done()
-    if not plan and noted(session, facts):
+    if not plan and is_proven(session, facts):
         return Deployment(plan, done, None, facts)
     # Imported late: a run with nothing to do would wait for sixty modules.
     from overweave.remote.apply.run import apply
 
-    from .changes import bring_back_anchors, proven, world
+    from .changes import bring_back_anchors, proven, step_context
 
     def apply_plan(plan: Plan) -> None:
         before(plan)
         try:
-            applied = apply(plan, world(session))
+            applied = apply(plan, step_context(session))
         except OverweaveError as e:
             bring_back_anchors(session, plan, e)
             raise

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Network
 
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.known import PRIVATE, SHARED, Known, once, subnets_of
+from overweave.remote.facts.known import PRIVATE, SHARED, NeededSubnet, once, subnets_of
 
 from .backend import backend_of
 
@@ -71,12 +71,12 @@ def _range(subnet: IPv4Network, width: int = 32) -> tuple[int, int]:
     return first, first + size - 1
 
 
-def known(facts: FleetFacts) -> tuple[Known, ...]:
+def known(facts: FleetFacts) -> tuple[NeededSubnet, ...]:
     """The subnets outside their containers that hosts need, each once. The `common` ones come first."""
     return once(one for host in facts.hosts.values() for one in host.known)
 
 
-def common(facts: FleetFacts) -> tuple[Known, ...]:
+def common(facts: FleetFacts) -> tuple[NeededSubnet, ...]:
     """The networks that every host needs."""
     return once(one for host in facts.hosts.values() for one in host.known if one.common)
 

@@ -22,7 +22,7 @@ from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.known import Known, once, subnets_of
+from overweave.remote.facts.known import NeededSubnet, once, subnets_of
 from overweave.remote.steps import (
     ConnectContainer,
     CreateNetwork,
@@ -152,16 +152,16 @@ def _overlay_names(fleet: Fleet) -> set[str]:
     return {fleet.network.name, *(network.name for network in fleet.networks or () if network.everywhere)}
 
 
-def _overlays(facts: FleetFacts) -> Iterator[Known]:
+def _overlays(facts: FleetFacts) -> Iterator[NeededSubnet]:
     """A container is on its overlay and on the bridge, so their subnets must not overlap."""
     fleet = facts.fleet
-    yield Known(fleet.network.subnet, f"network {fleet.network.name} will have {fleet.network.subnet}")
+    yield NeededSubnet(fleet.network.subnet, f"network {fleet.network.name} will have {fleet.network.subnet}")
     for network in fleet.networks or ():
         for pool in network.subnets:
-            yield Known(pool.subnet, f"network {network.name} will have {pool.subnet}")
+            yield NeededSubnet(pool.subnet, f"network {network.name} will have {pool.subnet}")
     for host in facts.hosts.values():
         for subnet in subnets_of(host, "overlay"):
-            yield Known(subnet, f"an overlay has {subnet}")
+            yield NeededSubnet(subnet, f"an overlay has {subnet}")
 
 
 def _candidates(host: HostFacts, engine: Engine) -> Iterator[IPv4Network]:

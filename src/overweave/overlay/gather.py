@@ -18,7 +18,7 @@ from overweave.remote.facts.swarm.nodes import ERROR
 from .backend import backend_of, with_backend
 from .session import Session
 from .status import summarize
-from .tunnel.interface import settle_tunnel
+from .tunnel.interface import resolve_tunnel
 
 TRIES_OF_HANGING_ENGINES = 4
 """How often a run that needs all hosts asks an engine that hangs. Each time takes half a minute."""
@@ -34,7 +34,7 @@ def gather_facts(session: Session) -> FleetFacts:
     """The facts of the hosts and of their control plane. The session remembers them."""
     session.progress("", "gathering facts")
     hosts = _gather_hosts(session)
-    session.continue_with(settle_tunnel(with_backend(session.fleet, hosts, session.progress), hosts))
+    session.continue_with(resolve_tunnel(with_backend(session.fleet, hosts, session.progress), hosts))
     return session.remember(backend_of(session.fleet).gather(session, hosts))
 
 

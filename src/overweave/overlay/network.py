@@ -81,7 +81,7 @@ def mtu_option(facts: FleetFacts, mtu: int | None) -> int:
     """The MTU option of an overlay whose packets fit into the underlay's ``mtu``, or into the smallest MTU of
     the hosts."""
     advertise, _ = addresses(facts)
-    size = carried(facts.fleet, mtu) if mtu else min((a.mtu for a in advertise.values()), default=1500)
+    size = payload_mtu(facts.fleet, mtu) if mtu else min((a.mtu for a in advertise.values()), default=1500)
     return size - unreserved(a.address for a in advertise.values())
 
 
@@ -91,7 +91,7 @@ def unreserved(vteps: Iterable[str]) -> int:
     return IPV6_HEADER_EXTRA if any(map(is_ipv6, vteps)) else 0
 
 
-def carried(fleet: Fleet, mtu: int) -> int:
+def payload_mtu(fleet: Fleet, mtu: int) -> int:
     """Bytes left for overlays in one underlay packet of ``mtu`` bytes: a tunnel takes its share,
     unless the overlays were there before it."""
     return mtu - WIREGUARD_OVERHEAD if fleet.tunnel and not fleet.tunnel.keeping else mtu

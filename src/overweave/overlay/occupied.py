@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from overweave.core.errors import Refused
-from overweave.remote.facts.engine import NOBODYS, Container, Engine
+from overweave.remote.facts.engine import MANAGED_LABELS, Container, Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RemoveNetwork, some
 
@@ -40,7 +40,7 @@ def refusals(facts: FleetFacts) -> list[Refused]:
 def users_on(engine: Engine, network: str) -> tuple[Container, ...]:
     """Users' containers on a network, also stopped ones, which could not start again. Containers of services
     don't count, because the swarm replaces them."""
-    users = (c for c in engine.containers if network in c.networks and NOBODYS.isdisjoint(c.labels))
+    users = (c for c in engine.containers if network in c.networks and MANAGED_LABELS.isdisjoint(c.labels))
     return tuple(sorted(users, key=lambda container: container.name))
 
 

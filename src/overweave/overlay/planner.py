@@ -4,9 +4,9 @@ first state. Pure."""
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from functools import cached_property
 
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.remote.facts.before import Before
 from overweave.remote.facts.engine import Engine, NetworkFact
@@ -20,7 +20,7 @@ from .images import forget_deployment
 from .network import network_differences, network_spec, remove_anchors, spec_of
 
 
-@dataclass(frozen=True)
+@frozen
 class Planner:
     """What the phases of a deployment get. A backend's subclass adds what its own phases need."""
 

@@ -27,10 +27,10 @@ def question(plan: Plan) -> str:
     if len(back) > 30:
         back[30:] = [f"and {len(back) - 30} more (--verbose shows all in the plan)"]
     parts = [f"Engines restart, and these containers with them: {', '.join(back)}."] if back else []
-    return " ".join([*parts, *told_of_deleted(plan)])
+    return " ".join([*parts, *describe_deleted(plan)])
 
 
-def told_of_deleted(plan: Plan) -> list[str]:
+def describe_deleted(plan: Plan) -> list[str]:
     """A sentence with the containers that the restarts of a plan delete; none if there are none."""
     steps = [step for step in plan.steps if isinstance(step, RestartEngine | UpgradeEngine)]
     gone = [f"{name} on {s.host}" for s in steps for name in s.deletes]

@@ -25,5 +25,5 @@ def deploy_new_ca(
         return done.plan, done.matrix
     # Planned only now: the deployment may have changed what the tunnels know of each other.
     keys = replace_keys(done.facts)
-    apply(keys, changes.world(session))
+    apply(keys, changes.step_context(session))
     return Plan(done.plan.stages + keys.stages), done.matrix

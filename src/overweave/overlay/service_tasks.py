@@ -4,24 +4,25 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from overweave.core.command import query_script
+from overweave.core.frozen import frozen
 from overweave.core.parallel import each
 from overweave.core.protocols import unless_gone
 from overweave.remote.facts import containers
 from overweave.remote.facts.containers import ContainerFact
 from overweave.remote.facts.swarm.services import Service, Task
 
-from .knocks import Spot
 from .session import Session
+from .syn_probes import Netns
 
 DISCARD = 9
 """For a service that listens nowhere. A refusal by the task's kernel also proves both directions."""
 _LISTENING = 'grep -h " 0A " "/proc/$1/net/tcp" "/proc/$1/net/tcp6" | head -n 1000'
 
 
-@dataclass(frozen=True)
+@frozen
 class Placed:
     """``containers`` are by the name of the task, without those on nodes outside the fleet. ``listening`` are
     the TCP ports that all of them have open."""
@@ -36,8 +37,8 @@ class Placed:
         return min(self.listening & published or self.listening, default=DISCARD)
 
     @property
-    def spots(self) -> dict[Spot, str]:
-        return {Spot(its.host, its.sandbox): task for task, its in self.containers.items()}
+    def spots(self) -> dict[Netns, str]:
+        return {Netns(its.host, its.sandbox): task for task, its in self.containers.items()}
 
     def label(self, task: str) -> str:
         return f"{task} on {self.containers[task].host}" if task in self.containers else task

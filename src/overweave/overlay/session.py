@@ -74,7 +74,7 @@ class Session:
         reached = {**self.hosts, **self.hanging}
         return replace(self, found=self.found.with_fleet(fleet), hosts={n: reached[n] for n in fleet.names})
 
-    def look(self, work: Callable[[], T]) -> T:
+    def read_only(self, work: Callable[[], T]) -> T:
         """The result of read-only work. If hosts stop answering meanwhile, it is repeated without them,
         unless all are needed."""
         while True:

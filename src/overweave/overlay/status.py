@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from overweave.core.frozen import frozen
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
@@ -20,7 +21,7 @@ from .tunnel.interface import in_user_space, is_up
 from .tunnel.move import unrouted
 
 
-@dataclass(frozen=True)
+@frozen
 class HostState:
     """One line of the table of hosts. ``sees``: how many other engines of the fleet this one sees alive in
     the gossip. ``tunnel``: the state of its encrypted tunnel, "" in a fleet without one."""
@@ -35,7 +36,7 @@ class HostState:
     tunnel_whole: bool = True
 
 
-@dataclass(frozen=True)
+@frozen
 class State:
     """The state of a fleet. ``islands``: groups of engines whose gossip is split. ``down`` and ``unlisted``
     are sentences."""

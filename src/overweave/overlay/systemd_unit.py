@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 
+from overweave.core.frozen import frozen
 from overweave.remote.steps import InstallUnit, RemoveUnit, Step
 
 
-@dataclass(frozen=True)
+@frozen
 class Installed:
     """A unit as it is on a host: the text of its files by path, and whether systemd starts it. ``folder`` has
     only these files."""

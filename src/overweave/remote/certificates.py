@@ -22,7 +22,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from overweave.core.command import Secret
 from overweave.core.frozen import frozen
 
-AUTHORITY_YEARS = 10
+CA_YEARS = 10
 HOST_DAYS = 397
 RENEW_DAYS = 30
 """A deployment replaces a certificate that ends within so many days."""
@@ -103,7 +103,7 @@ def fingerprint(text: str) -> str:
 
 
 @frozen
-class Authority:
+class CertificateAuthority:
     """``text`` is its certificate and its key, in PEM."""
 
     text: Secret = field(repr=False)
@@ -155,28 +155,28 @@ class Authority:
         return self.signed(certificate) and _names_match(certificate, wanted)
 
 
-def authority(text: str) -> Authority | None:
+def authority(text: str) -> CertificateAuthority | None:
     """The CA in a text. None if there is none, or if the key belongs to another certificate."""
-    read = Authority(Secret(text))
+    read = CertificateAuthority(Secret(text))
     try:
         return read if read.key.public_key() == read.certificate.public_key() else None
     except BROKEN:
         return None
 
 
-def new_authority(now: datetime) -> Authority:
+def new_ca(now: datetime) -> CertificateAuthority:
     key = ec.generate_private_key(ec.SECP256R1())
     # Each CA has a name of its own, because verification tries an issuer of the same name first.
     name = f"Overweave {now:%Y-%m-%d %H:%M:%S} {x509.random_serial_number() % 2**32:08x}"
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     certificate = (
-        _builder(name, subject, key, now, now + timedelta(days=365 * AUTHORITY_YEARS))
+        _builder(name, subject, key, now, now + timedelta(days=365 * CA_YEARS))
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_usage(signs=True), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .sign(key, hashes.SHA256())
     )
-    return Authority(Secret(_pem(key) + _pem(certificate)))
+    return CertificateAuthority(Secret(_pem(key) + _pem(certificate)))
 
 
 @dataclass
@@ -189,7 +189,7 @@ class Issuer:
     the hosts which round is next, so it continues a change that was interrupted.
     """
 
-    authority: Authority
+    authority: CertificateAuthority
     files: Mapping[str, HostFile]
     now: datetime
     issued: dict[tuple[Wanted, bytes], str] = field(default_factory=dict, repr=False)
@@ -257,13 +257,15 @@ class Issuer:
         return self.issued[key]
 
 
-def settled(texts: Iterable[str], now: datetime, otherwise: Authority | None = None) -> Authority:
+def resolve_ca(
+    texts: Iterable[str], now: datetime, otherwise: CertificateAuthority | None = None
+) -> CertificateAuthority:
     """The CA of a fleet. ``texts`` are those of the CAs on its hosts. The newest one that is
     valid wins, so that an interrupted change continues. Without one it is ``otherwise``, or a new one."""
     valid = [known for known in map(authority, texts) if known and _is_valid(known.certificate, now)]
     if valid:
         return max(valid, key=lambda known: (known.certificate.not_valid_before_utc, known.text.reveal()))
-    return otherwise or new_authority(now)
+    return otherwise or new_ca(now)
 
 
 def _own(file: HostFile) -> str:

@@ -11,7 +11,7 @@ from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.remote.facts.store.service import UNIT, UNIT_FILE
 
-from .undo import NOTES
+from .undo import UNDO_FOLDER
 
 LATELY = "overweave: what was said in the last 15 s"
 """Separates older lines from recent ones. An engine that can't reach its store says so every 2 s."""
@@ -53,7 +53,7 @@ echo "$log_mark"
 journalctl "_SYSTEMD_UNIT=$unit" -o cat --no-pager -n 50 2> /dev/null | tail -c 20000
 echo "$ended"
 """
-SINCE_THE_CHANGE = query_script(_SCRIPT, NOTES, "10", LATELY, STORE_LOG, STORE_ENDED, UNIT_FILE, UNIT)
+SINCE_THE_CHANGE = query_script(_SCRIPT, UNDO_FOLDER, "10", LATELY, STORE_LOG, STORE_ENDED, UNIT_FILE, UNIT)
 """Calls of `docker` have a time limit. While systemd listens for an engine and does not start it, they would
 wait for ever."""
 
@@ -93,7 +93,7 @@ DOCKER_20_10_AGAIN = (
     "install Docker 20.10 again on the host, then `systemctl reset-failed docker; systemctl start docker`"
 )
 """The remedy that keeps everything after an upgrade to an engine without a cluster store."""
-OTHER_WAYS_OUT = "if you can't, docs/troubleshooting.md has the other ways out of such an upgrade"
+OTHER_REMEDIES = "if you can't, docs/troubleshooting.md has the other ways out of such an upgrade"
 
 START_AGAIN = "systemctl reset-failed docker docker.socket; systemctl start docker"
 CRASHED = "the engine crashed"
@@ -120,7 +120,7 @@ SIGNATURES = (
     Signature(
         r"unknown flag: --cluster-(?:store|advertise)\b",
         "this engine has no cluster store: Docker removed it after 20.10",
-        f"{DOCKER_20_10_AGAIN}; {OTHER_WAYS_OUT}",
+        f"{DOCKER_20_10_AGAIN}; {OTHER_REMEDIES}",
         over=STARTED,
     ),
     Signature(
@@ -321,7 +321,7 @@ def causes(text: str) -> tuple[Cause, ...]:
     return tuple(known)
 
 
-def behind(error: OverweaveError, host: str, journal: str) -> list[Cause]:
+def causes_of_error(error: OverweaveError, host: str, journal: str) -> list[Cause]:
     """The causes of an error that its own message and a host's journal show.
 
     Some causes pass by themselves, such as an engine that does not reach its store for a moment. They count

@@ -2,8 +2,9 @@
 
 On every host a program holds a kernel lock (flock) while the run's ssh connection lives and its heartbeat
 arrives. A run that is killed frees the lock at once; if its machine loses power, the lock is free after
-`PATIENCE_SECONDS`. Before anybody else gets the lock, the program rolls back the changes that the run has not
-committed (see `undo`). The next run waits for that, and for an engine restart that the dead run has begun.
+`HEARTBEAT_TIMEOUT_SECONDS`. Before anybody else gets the lock, the program rolls back the changes that the
+run has not committed (see `undo`). The next run waits for that, and for an engine restart that the dead run
+has begun.
 """
 
 from __future__ import annotations
@@ -28,14 +29,14 @@ from overweave.core.waiting import wait_until
 from .audit import Run
 from .audit import now as utc_now
 from .ssh.silence import SILENCE_SECONDS
-from .undo import TAKE_BACK
+from .undo import ROLL_BACK
 
 PATH = "/run/overweave/lock"
 BEAT_SECONDS = 3.0
-PATIENCE_SECONDS = 20
+HEARTBEAT_TIMEOUT_SECONDS = 20
 NOTICE_SECONDS = 5.0
 """After so long without an answer, the run says what it waits for."""
-TAKE_BACK_SECONDS = 180.0
+ROLLBACK_SECONDS = 180.0
 """How long a host may take to undo the changes of a dead run, before it gives the lock."""
 _RESTARTING = """\
 marker=$1
@@ -82,7 +83,7 @@ class FleetLock:
         if host not in self.streams:
             return
         self._hear(host)
-        if self.clock.monotonic() - self.heard[host] > PATIENCE_SECONDS - 2 * BEAT_SECONDS:
+        if self.clock.monotonic() - self.heard[host] > HEARTBEAT_TIMEOUT_SECONDS - 2 * BEAT_SECONDS:
             raise ConnectionProblem(
                 "this run has lost its lock on the host: their connection was silent for too long",
                 host=host,
@@ -261,9 +262,9 @@ NEWS = {
 }
 ANSWER = ("answer whether another run has locked it", SILENCE_SECONDS)
 TASKS = {
-    "back": ("roll back the changes of a run that died", TAKE_BACK_SECONDS),
-    "ending": ("finish the rollback", TAKE_BACK_SECONDS),
-    "restart": ("finish the restart", TAKE_BACK_SECONDS),
+    "back": ("roll back the changes of a run that died", ROLLBACK_SECONDS),
+    "ending": ("finish the rollback", ROLLBACK_SECONDS),
+    "restart": ("finish the restart", ROLLBACK_SECONDS),
 }
 """What the host has to do after some of its news, and how long that may take; else `ANSWER`."""
 
@@ -278,9 +279,9 @@ def _ask(
             script("came-from.sh") + script("hold-lock.sh"),
             PATH,
             who,
-            str(PATIENCE_SECONDS),
+            str(HEARTBEAT_TIMEOUT_SECONDS),
             mode,
-            *TAKE_BACK,
+            *ROLL_BACK,
         )
     )
     stream.settimeout(1)

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 
 from overweave.core.command import Query, Result, change_script, query_file
 from overweave.core.errors import CommandFailed, DeadlineExceeded
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.core.protocols import Clock, Progress, Reader, Writer
 from overweave.core.render import script
@@ -34,7 +34,7 @@ def last_line(output: str) -> str:
     return one_line(output.strip().rpartition("\n")[2], 300)
 
 
-@dataclass(frozen=True)
+@frozen
 class Packages:
     """``listed_in`` is the file that names what our own transactions have installed."""
 

@@ -16,7 +16,7 @@ from overweave.core.frozen import frozen
 from overweave.core.render import render, script
 from overweave.remote.facts.before import FOLDER as STATE_FOLDER
 
-NOTES = f"{STATE_FOLDER}/undo"
+UNDO_FOLDER = f"{STATE_FOLDER}/undo"
 UNIT = "/etc/systemd/system/overweave-take-back.service"
 ASIDE = ".before"
 """The suffix of a container or file that is set aside while another has its name."""
@@ -33,12 +33,12 @@ docker rename {aside} {name} && docker update --restart always {name} > /dev/nul
 docker start {name} > /dev/null
 """
 LINK = "/etc/systemd/system/multi-user.target.wants/overweave-take-back.service"
-TAKE_BACK = (f"{NOTES}/take-back", "now", UNIT, LINK)
+ROLL_BACK = (f"{UNDO_FOLDER}/take-back", "now", UNIT, LINK)
 """The script and its arguments that roll back all recorded changes at once."""
 
 
 @frozen
-class Note:
+class UndoRecord:
     """``text`` is a POSIX shell script that may run twice. ``kind`` says when it runs:
 
     - ``file``: first, without an engine
@@ -53,33 +53,33 @@ class Note:
     text: str
 
 
-def noted_name(container: str, *, paused: bool) -> str:
+def recorded_name(container: str, *, paused: bool) -> str:
     """How the undo record of a `RestartEngine` names a container that stops with the engine."""
     return f"{container}/paused" if paused else container
 
 
-def write_down(note: Note) -> Change:
+def write_record(note: UndoRecord) -> Change:
     """The command that writes an undo record to a host. It must run before the change."""
     return change_script(
         script("note-undo.sh"),
-        NOTES,
+        UNDO_FOLDER,
         note.kind,
         script("undo-made.sh") + script("take-back.sh"),
         UNIT,
         LINK,
-        render("take-back.service.j2", notes=NOTES, unit=UNIT, link=LINK),
+        render("take-back.service.j2", notes=UNDO_FOLDER, unit=UNIT, link=LINK),
         stdin=note.text.encode(),
     )
 
 
-def take_back() -> Change:
+def roll_back() -> Change:
     """The command that rolls back all recorded changes. It fails, and prints why, if some of them remain."""
-    return change_script('[ ! -e "$1" ] || exec sh "$@"', *TAKE_BACK)
+    return change_script('[ ! -e "$1" ] || exec sh "$@"', *ROLL_BACK)
 
 
 def forget() -> Change:
     """The command that deletes the undo records, so that the changes stay."""
-    return change_script(script("forget-undo.sh"), NOTES, UNIT, LINK)
+    return change_script(script("forget-undo.sh"), UNDO_FOLDER, UNIT, LINK)
 
 
 def write_back(previous: Mapping[str, str]) -> str:
@@ -104,11 +104,11 @@ def network_words(spec: Mapping[str, Any]) -> list[str]:
     return [*words, *(flag for flag, key in flags.items() if spec.get(key)), spec["Name"]]
 
 
-def container_aside(name: str, then: str = "") -> tuple[Change, Note]:
+def container_aside(name: str, then: str = "") -> tuple[Change, UndoRecord]:
     """The command that sets a container aside, and the undo record that removes it and runs ``then``."""
     aside = name + ASIDE
     remove = if_exists("container", aside, f"docker rm -fv {shlex.quote(aside)}")
-    return change_script(_SET_ASIDE, name, aside), Note("settle", remove + then)
+    return change_script(_SET_ASIDE, name, aside), UndoRecord("settle", remove + then)
 
 
 def bring_back(name: str) -> str:

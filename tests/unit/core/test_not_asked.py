@@ -49,7 +49,7 @@ def dies(its, name, after=0):
 def test_a_host_that_dies_in_the_middle_is_left_out_and_named(after):
     its = session()
     dies(its, "host2", after)
-    facts = its.look(
+    facts = its.read_only(
         lambda: (
             (gather_facts(its), its.hosts["host2"].ask())[0] if "host2" in its.hosts else gather_facts(its)
         )
@@ -63,7 +63,7 @@ def test_a_run_that_needs_all_hosts_ends_there():
     its = session(goes_on=False)
     dies(its, "host2")
     with pytest.raises(ConnectionProblem, match=r"^host2: no answer"):
-        its.look(lambda: gather_facts(its))
+        its.read_only(lambda: gather_facts(its))
 
 
 def test_so_does_a_look_whose_hosts_are_all_gone():
@@ -71,7 +71,7 @@ def test_so_does_a_look_whose_hosts_are_all_gone():
     for name in its.fleet.names:
         dies(its, name)
     with pytest.raises(FleetError):
-        its.look(lambda: gather_facts(its))
+        its.read_only(lambda: gather_facts(its))
 
 
 def test_what_failed_for_a_host_that_is_gone_is_done_again_whatever_it_was_called():
@@ -83,13 +83,13 @@ def test_what_failed_for_a_host_that_is_gone_is_done_again_whatever_it_was_calle
             raise EngineError("the store does not answer")
         return its.fleet.names
 
-    assert its.look(ask_a_store) == ("host2", "host3")
+    assert its.read_only(ask_a_store) == ("host2", "host3")
 
 
 def test_an_error_of_hosts_that_answer_stays_one():
     its = session()
     with pytest.raises(Refused, match=r"^no$"):
-        its.look(lambda: (_ for _ in ()).throw(Refused("no")))
+        its.read_only(lambda: (_ for _ in ()).throw(Refused("no")))
     assert not its.not_asked
 
 
@@ -133,7 +133,7 @@ def hang(its, *names):
 def test_an_engine_that_hangs_is_left_out_and_stops_a_change():
     its = session()
     hang(its, "host2")
-    assert tuple(its.look(lambda: gather_facts(its)).hosts) == ("host1", "host3")
+    assert tuple(its.read_only(lambda: gather_facts(its)).hosts) == ("host1", "host3")
     its = session(goes_on=False)
     hang(its, "host2")
     with pytest.raises(EngineSilent, match=r"^host2: it hangs\n  -> it may be waiting for the swarm"):
@@ -144,7 +144,7 @@ def test_where_all_engines_hang_that_is_what_is_seen():
     """They wait for a store whose only server is off."""
     its = session(2)
     hang(its, "host1", "host2")
-    facts = its.look(lambda: gather_facts(its))
+    facts = its.read_only(lambda: gather_facts(its))
     assert [host.engine for host in summarize(facts).hosts] == ["20.10.5+dfsg1 HANGS"] * 2
 
 

@@ -15,22 +15,22 @@ from overweave.backends.cluster_store import remaining
 from overweave.backends.cluster_store.leave import Known, Traces
 from overweave.core.model import SPEC_LABEL
 from overweave.remote.facts.engine import Container
-from overweave.remote.facts.store.consul import Member, Peer
+from overweave.remote.facts.store.consul import ConsulMember, Peer
 from overweave.remote.facts.store.records import NODES
 from overweave.remote.steps import (
+    AnnounceLeft,
     DisconnectEndpoint,
     ForgetAgent,
-    MendRows,
     Plan,
     PutKeys,
+    RepairFdb,
     RestartEngine,
-    TellLeft,
 )
 
 GONE = vtep(3)
 NODE = f"{GONE}:2376"
 KNOWN = Known(
-    (Member("host3", GONE, "failed", False, "id3", "1.8.7"),),
+    (ConsulMember("host3", GONE, "failed", False, "id3", "1.8.7"),),
     (Peer("id1", f"{vtep(1)}:8300", True, True),),
     {NODE: NODE.encode()},
 )
@@ -70,7 +70,7 @@ def test_a_dead_host_goes_from_the_store_from_the_books_and_from_the_rows(overla
     assert agent == ForgetAgent("host1", leave_cluster_store.WHY, "host3")
     assert isinstance(key, PutKeys)
     assert [(w.key, w.old, w.new) for w in key.writes] == [(f"{NODES}{NODE}", NODE.encode(), None)]
-    news = [step for step in rows if isinstance(step, TellLeft)]
+    news = [step for step in rows if isinstance(step, AnnounceLeft)]
     assert [(s.host, s.address) for s in news] == [("host1", vtep(1)), ("host2", vtep(2))]
     assert str(news[0]) == "tell the engine that 10.211.0.4 at 10.0.0.13 is gone"
     (left,) = news[0].gone
@@ -78,7 +78,7 @@ def test_a_dead_host_goes_from_the_store_from_the_books_and_from_the_rows(overla
     assert (left.address, left.mask, left.mac) == ("10.211.0.4", "255.255.0.0", "02:42:0a:d3:00:04")
     (endpoint,) = [step for step in rows if isinstance(step, DisconnectEndpoint)]
     assert (endpoint.name, endpoint.gone) == ("app-host3", GONE)
-    mended = [step for step in rows if isinstance(step, MendRows)]
+    mended = [step for step in rows if isinstance(step, RepairFdb)]
     assert [s.host for s in mended] == ["host1", "host2"]
     assert all(s.drop_neighbours == ("10.211.0.4",) for s in mended)
     assert all(s.drop_forwarding == (("02:42:0a:d3:00:04", GONE),) for s in mended)

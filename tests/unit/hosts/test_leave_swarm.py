@@ -14,7 +14,7 @@ from overweave.core.errors import Refused
 from overweave.core.model import SPEC_LABEL
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.before import Before
-from overweave.remote.facts.engine import SWARMS
+from overweave.remote.facts.engine import SWARM_TASK_LABEL
 from overweave.remote.facts.swarm.nodes import Node, SwarmFacts
 from overweave.remote.steps import ChangeRole, LeaveNetwork, LeaveSwarm, Plan, RemoveNode
 
@@ -158,7 +158,7 @@ def test_services_hold_a_host_and_no_option_lets_them_go(overlay):
     box = overlay.site.boxes["host3"]
     box.hostname = "web3.example"
     for n in range(1, 6):
-        box.containers[f"web.{n}.x"] = ["nginx", True, {SWARMS: f"t{n}"}]
+        box.containers[f"web.{n}.x"] = ["nginx", True, {SWARM_TASK_LABEL: f"t{n}"}]
     for disconnect in (False, True):
         assert refused(left, overlay, "host3", disconnect=disconnect) == (
             "host3: services have tasks on this host: web.1.x, web.2.x, web.3.x and 2 more\n"
@@ -168,7 +168,7 @@ def test_services_hold_a_host_and_no_option_lets_them_go(overlay):
 
 def test_what_services_have_left_behind_holds_nobody(overlay):
     """A drained node keeps the containers of its last tasks, stopped."""
-    overlay.site.boxes["host3"].containers["web.1.x"] = ["nginx", False, {SWARMS: "t1"}]
+    overlay.site.boxes["host3"].containers["web.1.x"] = ["nginx", False, {SWARM_TASK_LABEL: "t1"}]
     overlay.attachments[3] = (joined(3, container="web.1.x", running=False, endpoint=""),)
     assert not any(isinstance(step, LeaveNetwork) for step in left(overlay, "host3").steps)
 
@@ -274,7 +274,7 @@ def test_a_host_that_was_in_the_swarm_before_stays_in_it(overlay):
     """With the tasks of services that run there, and also if it is the only manager."""
     box = overlay.site.boxes["host3"]
     box.before = replace(box.before, swarm=True, networks=box.before.networks | {"docker_gwbridge"})
-    box.containers["shop.1"] = ["nginx", True, {SWARMS: "x"}]
+    box.containers["shop.1"] = ["nginx", True, {SWARM_TASK_LABEL: "x"}]
     assert [stage.title for stage in left(empty(overlay, "host3"), "host3").stages] == [
         "anchor, probes and boot unit",
         "what was brought along",

@@ -10,10 +10,10 @@ from tests.unit.overlay.doctor.overlay import Overlay
 from overweave.backends.cluster_store.remaining import find_address, strangers
 from overweave.core.errors import Refused
 from overweave.core.model import Access, Host
-from overweave.remote.facts.store.consul import Member
+from overweave.remote.facts.store.consul import ConsulMember
 
 REST = ("host1", "host2")
-AGENT = Member("web3", "10.0.0.13", "failed", False, "id", "1.8.7")
+AGENT = ConsulMember("web3", "10.0.0.13", "failed", False, "id", "1.8.7")
 
 
 def host(address, **more):

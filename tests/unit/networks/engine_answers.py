@@ -18,7 +18,7 @@ from overweave.core.render import script
 from overweave.networks.overview import overview
 from overweave.remote.facts import networks
 from overweave.remote.facts.engine import NetworkFact
-from overweave.remote.facts.networks import HostNetworks, NetworkSeen, Plug
+from overweave.remote.facts.networks import HostNetworks, NetworkEndpoint, NetworkSeen
 
 CAPTURED = json.loads((Path(__file__).parent / "captured.json").read_text())
 
@@ -66,7 +66,7 @@ def network(name, id, *, driver="bridge", scope="local", subnets=("172.17.0.0/16
 
 
 def plug(number, holder="ingress-sbox", name=""):
-    return Plug(f"{number:064x}", name or f"p{number}", holder, "", "")
+    return NetworkEndpoint(f"{number:064x}", name or f"p{number}", holder, "", "")
 
 
 def host(name, *its):

@@ -14,7 +14,7 @@ from tests.unit.networks.engine_answers import CAPTURED, Told, looked
 from overweave.core.render import script
 from overweave.remote.facts import networks
 from overweave.remote.facts.namespaces import HOST
-from overweave.remote.facts.networks import Plug, parse_inodes, parse_name_servers
+from overweave.remote.facts.networks import NetworkEndpoint, parse_inodes, parse_name_servers
 
 
 def test_the_captured_answers_of_a_host():
@@ -157,7 +157,7 @@ def test_any_answer_at_all_is_a_value(networks_told, containers_told, inodes, se
 def test_a_plug_of_odd_words_is_one_line():
     raw = {"Id": "1", "Name": "n", "Containers": {"ep-1": {"Name": "a\x1b[2J\nb", "EndpointID": None}}}
     (seen,) = networks.parse_networks(json.dumps(raw))
-    assert seen.plugs == (Plug("", "a [2J b", "", "", ""),)
+    assert seen.plugs == (NetworkEndpoint("", "a [2J b", "", "", ""),)
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from tests.unit.sessions import Fleet
 from overweave.backends.cluster_store.connection import consul_client
 from overweave.backends.cluster_store.gather import gather_for_consul, gather_for_store
 from overweave.core.errors import EngineError, Refused
-from overweave.overlay.changes import world
+from overweave.overlay.changes import step_context
 from overweave.overlay.gather import SETTLING_SECONDS, gather_facts
 
 NO_STORE = (
@@ -41,7 +41,7 @@ def test_hosts_that_are_found_in_a_swarm_have_no_store_either():
 
 def test_whoever_asks_a_swarms_session_for_a_key_is_told_the_same():
     session = Fleet(2, **SWARM).begin().session()
-    assert refused(lambda: world(session).store.keys("docker/")) == NO_STORE
+    assert refused(lambda: step_context(session).store.keys("docker/")) == NO_STORE
 
 
 def test_what_is_found_leaves_the_wanted_fleet_as_it_was():

@@ -12,7 +12,7 @@ from overweave.core.model import MTU_OPTION, Network
 from overweave.overlay.addresses import vxlan_port
 from overweave.overlay.network import container_mtu, network_differences, network_spec, underlay_mtu
 from overweave.remote.facts.engine import NetworkFact
-from overweave.remote.facts.swarm.nodes import Member
+from overweave.remote.facts.swarm.nodes import SwarmMembership
 
 
 def site(mtus=(1500, 1500), **network):
@@ -38,7 +38,10 @@ def test_a_swarm_that_is_there_has_its_own_port_and_one_to_be_the_inventorys(wan
     made = Site(inventory_of(2, **wanted))
     facts = made.facts()
     its = facts.hosts["host2"]
-    hosts = {**facts.hosts, "host2": replace(its, engine=replace(its.engine, member=Member(**member)))}
+    hosts = {
+        **facts.hosts,
+        "host2": replace(its, engine=replace(its.engine, member=SwarmMembership(**member))),
+    }
     assert vxlan_port(replace(facts, hosts=hosts)) == port
 
 

@@ -8,9 +8,9 @@ from tests.contract.fakes import FakeClock, FakeHost, FakeStore
 from overweave.core.errors import CommandFailed
 from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel
-from overweave.remote.apply.world import World
+from overweave.remote.apply.fleet_context import StepContext
 from overweave.remote.facts.namespaces import FOLDER
-from overweave.remote.steps import MendRows, RemoveVxlan, Row
+from overweave.remote.steps import FdbRepair, RemoveVxlan, RepairFdb
 
 NSENTER = """\
 #!/bin/sh
@@ -56,7 +56,7 @@ class Kernel(FakeHost):
 
 
 def world_of(kernel):
-    return World({"a": kernel}, FakeStore(), FakeClock(), Cancel(), lambda host, what: None)
+    return StepContext({"a": kernel}, FakeStore(), FakeClock(), Cancel(), lambda host, what: None)
 
 
 @pytest.fixture
@@ -65,13 +65,13 @@ def kernel(tmp_path):
 
 
 def mend(**rows):
-    return MendRows("a", "why", "n", "1-aaaaaaaaaa", "vxlan0", **rows)
+    return RepairFdb("a", "why", "n", "1-aaaaaaaaaa", "vxlan0", **rows)
 
 
 def test_rows_are_written_and_dropped(kernel):
     (kernel.folder / "1-aaaaaaaaaa").touch()
     step = mend(
-        write=(Row("10.9.0.2", "02:02", "10.0.0.2"),),
+        write=(FdbRepair("10.9.0.2", "02:02", "10.0.0.2"),),
         drop_neighbours=("10.9.0.3",),
         drop_forwarding=(("02:03", "10.0.0.3"),),
     )
@@ -91,7 +91,7 @@ def test_rows_are_input_and_not_words_of_which_linux_takes_only_so_many(kernel):
 
 
 def test_a_namespace_that_went_has_no_rows_to_mend(kernel):
-    mend(write=(Row("10.9.0.2", "02:02", "10.0.0.2"),)).run(world_of(kernel))
+    mend(write=(FdbRepair("10.9.0.2", "02:02", "10.0.0.2"),)).run(world_of(kernel))
     assert kernel.calls() == []
 
 

@@ -24,14 +24,15 @@ from overweave.core.errors import (
 from overweave.core.model import Access, Archive, Host
 from overweave.core.parallel import Cancel
 from overweave.lab.waiting import wait_for
+from overweave.remote.apply.fleet_context import Done, StepContext
 from overweave.remote.apply.run import apply
-from overweave.remote.apply.world import Done, World
 from overweave.remote.facts.before import PATH as RECORD_PATH
 from overweave.remote.facts.before import Before
 from overweave.remote.facts.store.address_mask import parse_mask, value_of, with_taken
 from overweave.remote.gossip.events import Left
 from overweave.remote.gossip.exchange import PORT, view
 from overweave.remote.steps import (
+    AnnounceLeft,
     AwaitLeader,
     CreateNetwork,
     DisconnectEndpoint,
@@ -53,7 +54,6 @@ from overweave.remote.steps import (
     RunContainer,
     Stage,
     StartContainer,
-    TellLeft,
     UpgradeEngine,
     WriteFile,
     make_plan,
@@ -82,7 +82,9 @@ class Hosts:
         return self.hosts[name]
 
     def world(self):
-        return World(self.hosts, self.store, self.clock, self.cancel, lambda h, t: self.said.append((h, t)))
+        return StepContext(
+            self.hosts, self.store, self.clock, self.cancel, lambda h, t: self.said.append((h, t))
+        )
 
     def do(self, *steps):
         return self.stages(steps)
@@ -919,6 +921,6 @@ def test_a_container_leaves_a_network_for_good(hosts):
 
 def test_an_engine_that_says_nothing_can_not_be_told_what_is_gone(hosts):
     gone = (Left("10.0.0.3", "a" * 64, "b" * 64, "10.9.0.2", "255.255.255.0", "02:42:0a:09:00:02"),)
-    assert error_of(lambda: hosts.do(TellLeft("a", "why", "10.0.0.1", gone))).startswith(
+    assert error_of(lambda: hosts.do(AnnounceLeft("a", "why", "10.0.0.1", gone))).startswith(
         "a: no connection to 10.0.0.1 port 7946 from the host"
     )

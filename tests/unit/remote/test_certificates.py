@@ -17,15 +17,15 @@ from overweave.remote.certificates import (
     Wanted,
     authority,
     fingerprint,
-    new_authority,
+    new_ca,
     parse_certificate,
-    settled,
+    resolve_ca,
 )
 
 NOW = datetime(2026, 11, 22, 12, tzinfo=UTC)
 SERVER = Wanted("host1", "10.0.0.11", "server.dc1.consul")
 CLIENT = Wanted("host2", "10.0.0.12")
-FIRST, SECOND = new_authority(NOW), new_authority(NOW + timedelta(minutes=1))
+FIRST, SECOND = new_ca(NOW), new_ca(NOW + timedelta(minutes=1))
 
 
 def issuer(files=None, authority=FIRST, at=NOW, issued=None):
@@ -174,7 +174,7 @@ def test_a_host_that_joins_gets_its_certificate_at_once():
 def test_an_authority_that_is_lost_is_followed_by_another_one_in_the_same_way():
     """The last server's host is gone with the key; what hosts have goes on till they trust the new one."""
     old = issued_files(SERVER, CLIENT)
-    new = settled([], NOW)
+    new = resolve_ca([], NOW)
     text = issuer(old, new).file(CLIENT).reveal()
     assert fingerprint(text) == fingerprint(old["host2"])
     assert parse_certificate(text).trusted == (new.certificate, FIRST.certificate)
@@ -183,11 +183,11 @@ def test_an_authority_that_is_lost_is_followed_by_another_one_in_the_same_way():
 def test_the_newest_authority_counts_so_that_a_change_which_was_broken_off_goes_on():
     texts = [FIRST.text.reveal(), "", SECOND.text.reveal(), FIRST.text.reveal()]
     at = NOW + timedelta(days=2)
-    assert settled(texts, at).text == SECOND.text
-    assert settled([], NOW, FIRST) is FIRST
+    assert resolve_ca(texts, at).text == SECOND.text
+    assert resolve_ca([], NOW, FIRST) is FIRST
     long_after = NOW + timedelta(days=4000)
-    assert settled(texts, long_after, FIRST) is FIRST, "those on the hosts have ended"
-    assert settled([], NOW).text != settled([], NOW).text
+    assert resolve_ca(texts, long_after, FIRST) is FIRST, "those on the hosts have ended"
+    assert resolve_ca([], NOW).text != resolve_ca([], NOW).text
 
 
 def test_an_authority_with_anothers_key_is_none():

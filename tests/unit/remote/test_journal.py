@@ -18,8 +18,8 @@ from overweave.remote.journal import (
     SINCE_THE_CHANGE,
     STORE_ENDED,
     STORE_LOG,
-    behind,
     causes,
+    causes_of_error,
 )
 
 LINES = {
@@ -234,14 +234,17 @@ def test_a_line_of_any_length_is_read_in_no_time(word):
 
 def test_a_store_that_is_not_there_yet_explains_only_who_waited_for_it():
     late = DeadlineExceeded("host1: the engine is not registered in the store after 20 s")
-    assert [cause.text for cause in behind(late, "host1", BEFORE_THE_STORE)] == [REFUSED]
-    assert behind(late, "host2", BEFORE_THE_STORE) == []
+    assert [cause.text for cause in causes_of_error(late, "host1", BEFORE_THE_STORE)] == [REFUSED]
+    assert causes_of_error(late, "host2", BEFORE_THE_STORE) == []
     why = "creating container consul: cannot share the host's network namespace"
     refused = EngineError(why, host="host1")
-    assert behind(refused, "host1", BEFORE_THE_STORE) == []
-    assert behind(FleetError([refused, EngineError(why, host="host2")]), "host1", BEFORE_THE_STORE) == []
+    assert causes_of_error(refused, "host1", BEFORE_THE_STORE) == []
+    assert (
+        causes_of_error(FleetError([refused, EngineError(why, host="host2")]), "host1", BEFORE_THE_STORE)
+        == []
+    )
     full = "write /var/lib/docker/tmp/x: no space left on device"
-    assert [cause.text for cause in behind(refused, "host1", full)] == ["a disk is full"]
+    assert [cause.text for cause in causes_of_error(refused, "host1", full)] == ["a disk is full"]
 
 
 # Consul 1.8.7, which Docker starts again and again.
@@ -276,12 +279,12 @@ def journal_of_store_host(folder, log, *, restarts):
 
 def test_a_store_that_refuses_its_settings_says_why_it_has_no_leader(tmp_path):
     journal = journal_of_store_host(tmp_path, REFUSES_SETTING * 8, restarts=8)
-    assert [cause.text for cause in behind(NO_LEADER, "host1", journal)] == [
+    assert [cause.text for cause in causes_of_error(NO_LEADER, "host1", journal)] == [
         "the store does not stay up: failed to parse /etc/overweave/consul.json: 1 error occurred: "
         "* invalid config key no_such_key"
     ]
     refused = EngineError("pulling image app: not found", host="host1")
-    assert behind(refused, "host1", journal) == []
+    assert causes_of_error(refused, "host1", journal) == []
 
 
 def test_a_store_that_runs_as_a_service_says_so_too(tmp_path):
@@ -293,7 +296,7 @@ def test_a_store_that_runs_as_a_service_says_so_too(tmp_path):
         "systemctl": 'case "$*" in *NRestarts*) echo NRestarts=9 ;; *) echo SubState=auto-restart ;; esac',
     }
     journal = since_the_change(tmp_path, programs, unit_file=str(tmp_path / "log"))
-    assert [cause.text for cause in behind(NO_LEADER, "host1", journal)] == [
+    assert [cause.text for cause in causes_of_error(NO_LEADER, "host1", journal)] == [
         "the store does not stay up: Error starting agent: the data are of another version"
     ]
 
@@ -301,10 +304,12 @@ def test_a_store_that_runs_as_a_service_says_so_too(tmp_path):
 def test_an_engine_whose_store_was_just_replaced_tells_no_cause(tmp_path):
     log = "    2026-12-18T17:54:12.655Z [INFO]  agent: Synced node info\n"
     journal = journal_of_store_host(tmp_path, log, restarts=0)
-    assert behind(NO_LEADER, "host1", journal) == []
+    assert causes_of_error(NO_LEADER, "host1", journal) == []
 
 
 def test_a_known_cause_of_a_store_that_ends_is_told_once():
     taken = "==> Error starting agent: listen tcp :8300: bind: address already in use\n"
     journal = f"{BEFORE_THE_STORE}{LATELY}\n{BEFORE_THE_STORE}{STORE_LOG}\n{taken}\n{STORE_ENDED}\n"
-    assert [cause.text for cause in behind(NO_LEADER, "host1", journal)] == ["the port is taken: :8300"]
+    assert [cause.text for cause in causes_of_error(NO_LEADER, "host1", journal)] == [
+        "the port is taken: :8300"
+    ]

@@ -19,7 +19,7 @@ from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
 from overweave.remote import undo
 from overweave.remote.audit import Run
-from overweave.remote.lock import NEWS, PATH, TAKE_BACK_SECONDS, Locked, do_restarting, hold
+from overweave.remote.lock import NEWS, PATH, ROLLBACK_SECONDS, Locked, do_restarting, hold
 from overweave.remote.ssh.silence import SILENCE_SECONDS
 
 
@@ -156,8 +156,8 @@ def noted(fleet, name):
     """A change on a host that is noted and done, as in the middle of a run."""
     host = fleet.hosts[name]
     host.path(undo.LINK).parent.mkdir(parents=True, exist_ok=True)
-    host.do(undo.write_down(undo.Note("file", 'echo "back" >> "$0.log"\n')))
-    return host.path(undo.NOTES)
+    host.do(undo.write_record(undo.UndoRecord("file", 'echo "back" >> "$0.log"\n')))
+    return host.path(undo.UNDO_FOLDER)
 
 
 def test_a_run_that_died_is_taken_back_before_the_next(fleet):
@@ -207,11 +207,11 @@ def test_the_next_run_waits_for_the_rollback_of_one_that_died_and_not_for_one_th
     host = fleet.hosts["a"]
     host.path(undo.LINK).parent.mkdir(parents=True)
     with fleet.hold("a") as held:
-        host.do(undo.write_down(undo.Note("file", UNTIL_ENDED)))
+        host.do(undo.write_record(undo.UndoRecord("file", UNTIL_ENDED)))
         held.streams.pop("a").close()
     wait_for((host.root / "begun").exists, 30, "the rollback")
     next_run_waits(fleet, "a run that died is still rolling back its changes")
-    assert not host.path(undo.NOTES).exists()
+    assert not host.path(undo.UNDO_FOLDER).exists()
     with fleet.hold("a"):
         assert not fleet.is_free("a")
 
@@ -235,7 +235,7 @@ def test_a_host_misses_its_run(fleet):
     """A machine that lost its power closes no connection."""
     host = fleet.hosts["a"]
     hold_lock = change_script(
-        script("came-from.sh") + script("hold-lock.sh"), PATH, "{}", "1", "change", *undo.TAKE_BACK
+        script("came-from.sh") + script("hold-lock.sh"), PATH, "{}", "1", "change", *undo.ROLL_BACK
     )
     stream = host.start(hold_lock)
     try:
@@ -292,7 +292,7 @@ def test_one_who_only_looks_leaves_what_a_dead_run_left(fleet):
 def test_what_can_not_be_taken_back_is_told(fleet):
     host = fleet.hosts["a"]
     host.path(undo.LINK).parent.mkdir(parents=True)
-    host.do(undo.write_down(undo.Note("file", "false\n")))
+    host.do(undo.write_record(undo.UndoRecord("file", "false\n")))
     with fleet.hold("a"):
         pass
     assert fleet.said == [
@@ -349,7 +349,7 @@ TAKE_BACK = "roll back the changes of a run that died"
     [
         ("", SILENCE_SECONDS, ANSWER),
         ("left", SILENCE_SECONDS, ANSWER),
-        ("back", TAKE_BACK_SECONDS, TAKE_BACK),
+        ("back", ROLLBACK_SECONDS, TAKE_BACK),
     ],
     ids=["from the start", "after its news", "taking back"],
 )

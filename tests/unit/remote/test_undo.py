@@ -40,9 +40,9 @@ from overweave.remote.steps import (
     make_plan,
 )
 from overweave.remote.steps.base import HostStep
+from overweave.remote.steps.context import StepContext
 from overweave.remote.steps.engine import _REMOVE_IMAGE
-from overweave.remote.steps.world import World
-from overweave.remote.undo import Note
+from overweave.remote.undo import UndoRecord
 
 HOSTILE = 'it\'s $(a) `b`\n"c" \\ ü'
 
@@ -68,15 +68,15 @@ FORMER = {
     [
         (
             RecordBefore("h", "w", Before(frozenset(), frozenset(), False)),
-            Note("file", "rm -f /var/lib/overweave/before.json\n"),
+            UndoRecord("file", "rm -f /var/lib/overweave/before.json\n"),
         ),
         (
             CreateNetwork("h", "w", "lan", {}),
-            Note("engine", 'sh "${0%/*}/take-back" remove network lan "$0"\n'),
+            UndoRecord("engine", 'sh "${0%/*}/take-back" remove network lan "$0"\n'),
         ),
         (
             RemoveNetwork("h", "w", "lan", FORMER),
-            Note(
+            UndoRecord(
                 "engine",
                 'sh "${0%/*}/take-back" create --driver overlay --subnet 10.9.0.0/24 --ip-range 10.9.0.0/25 '
                 "--gateway 10.9.0.1 --aux-address router=10.9.0.9 --opt 'mtu=1 500' --label a=b --attachable "
@@ -86,24 +86,24 @@ FORMER = {
         (RemoveNetwork("h", "w", "lan"), None),
         (
             ConnectContainer("h", "w", "app", "lan"),
-            Note("engine", "docker network disconnect -f lan app > /dev/null 2>&1\ntrue\n"),
+            UndoRecord("engine", "docker network disconnect -f lan app > /dev/null 2>&1\ntrue\n"),
         ),
-        (WriteFile("h", "w", "/a/b", "new"), Note("file", "rm -f /a/b /a/b.new\ntrue\n")),
+        (WriteFile("h", "w", "/a/b", "new"), UndoRecord("file", "rm -f /a/b /a/b.new\ntrue\n")),
         (
             WriteFile("h", "w", "/a/b", "new", new_folder=True),
-            Note("file", "rm -f /a/b /a/b.new\nrmdir $(dirname /a/b) 2> /dev/null\ntrue\n"),
+            UndoRecord("file", "rm -f /a/b /a/b.new\nrmdir $(dirname /a/b) 2> /dev/null\ntrue\n"),
         ),
         (
             WriteFile("h", "w", "/a/b", "new", "old\n"),
-            Note("file", "printf %s 'old\n' > /a/b.new && mv /a/b.new /a/b\n"),
+            UndoRecord("file", "printf %s 'old\n' > /a/b.new && mv /a/b.new /a/b\n"),
         ),
         (
             WriteFile("h", "w", "/a/z", "new", "old\n", replaces="/a/b"),
-            Note("file", "printf %s 'old\n' > /a/b.new && mv /a/b.new /a/b && rm -f /a/z /a/z.new\n"),
+            UndoRecord("file", "printf %s 'old\n' > /a/b.new && mv /a/b.new /a/b && rm -f /a/z /a/z.new\n"),
         ),
         (
             InstallUnit("h", "w", "u.service", {"/a/b": "new", "/c": "u"}, {}, "/a"),
-            Note(
+            UndoRecord(
                 "file",
                 "systemctl --quiet disable u.service 2> /dev/null\n"
                 "# One that is stopped at its work has failed, and stays so without its file.\n"
@@ -116,11 +116,11 @@ FORMER = {
         ),
         (
             InstallUnit("h", "w", "u.service", {"/a/b": "new"}, {"/a/b": "old\n"}, "/a"),
-            Note("file", "printf %s 'old\n' > /a/b\ntrue\n"),
+            UndoRecord("file", "printf %s 'old\n' > /a/b\ntrue\n"),
         ),
         (
             RunService("h", "w", "u.service", "/a/u", "new", new_data="/d"),
-            Note(
+            UndoRecord(
                 "service",
                 "systemctl --quiet disable u.service 2> /dev/null\n"
                 "timeout 60 systemctl stop u.service 2> /dev/null\n"
@@ -131,7 +131,7 @@ FORMER = {
         ),
         (
             RunService("h", "w", "u.service", "/a/u", "new", "old\n", replace=True),
-            Note(
+            UndoRecord(
                 "service",
                 "printf %s 'old\n' > /a/u.new && mv /a/u.new /a/u && systemctl daemon-reload || exit\n"
                 "systemctl --quiet enable u.service\n"
@@ -146,11 +146,11 @@ FORMER = {
         ),
         (
             StartService("h", "w", "u.service"),
-            Note("service", "systemctl --no-block stop u.service\n"),
+            UndoRecord("service", "systemctl --no-block stop u.service\n"),
         ),
         (
             MoveStore("h", "w", "service"),
-            Note(
+            UndoRecord(
                 "engine",
                 "rm -rf /var/lib/overweave/consul\n"
                 "docker container inspect consul.before > /dev/null 2>&1 || exit 0\n"
@@ -162,7 +162,7 @@ FORMER = {
         ),
         (
             MoveStore("h", "w", "container"),
-            Note(
+            UndoRecord(
                 "engine",
                 "! docker volume inspect overweave-consul > /dev/null 2>&1 || "
                 "docker volume rm overweave-consul > /dev/null || exit\n"
@@ -172,23 +172,23 @@ FORMER = {
         ),
         (
             WriteSecret("h", "w", "/a/b", Secret("s"), new_folder=True),
-            Note("file", "rm -f /a/b /a/b.new\nrmdir $(dirname /a/b) 2> /dev/null\ntrue\n"),
+            UndoRecord("file", "rm -f /a/b /a/b.new\nrmdir $(dirname /a/b) 2> /dev/null\ntrue\n"),
         ),
-        (WriteSecret("h", "w", "/a/b", Secret("s")), Note("file", "rm -f /a/b /a/b.new\ntrue\n")),
+        (WriteSecret("h", "w", "/a/b", Secret("s")), UndoRecord("file", "rm -f /a/b /a/b.new\ntrue\n")),
         (
             WriteSecret("h", "w", "/a/b", Secret("s"), there=True),
-            Note("file", "[ ! -e /a/b.before ] || mv /a/b.before /a/b\n"),
+            UndoRecord("file", "[ ! -e /a/b.before ] || mv /a/b.before /a/b\n"),
         ),
-        (RestartEngine("h", "w"), Note("restart", "true\n")),
-        (RestartEngine("h", "w", same=True), Note("engine", "true\n")),
+        (RestartEngine("h", "w"), UndoRecord("restart", "true\n")),
+        (RestartEngine("h", "w", same=True), UndoRecord("engine", "true\n")),
         (
             RestartEngine("h", "w", ("w", "db")),
-            Note("restart", 'sh "${0%/*}/take-back" start w db\n'),
+            UndoRecord("restart", 'sh "${0%/*}/take-back" start w db\n'),
         ),
-        (ProvideImage("h", "w", "i:1", Archive("x")), Note("engine", _REMOVE_IMAGE.format("i:1"))),
+        (ProvideImage("h", "w", "i:1", Archive("x")), UndoRecord("engine", _REMOVE_IMAGE.format("i:1"))),
         (
             RunContainer("h", "w", "c", {}, new_volumes=("v",)),
-            Note(
+            UndoRecord(
                 "engine",
                 'sh "${0%/*}/take-back" remove container c "$0"\n'
                 "! docker volume inspect v > /dev/null 2>&1 || docker volume rm v > /dev/null || exit\n",
@@ -196,7 +196,7 @@ FORMER = {
         ),
         (
             RunContainer("h", "w", "c", {}, replace=True),
-            Note(
+            UndoRecord(
                 "engine",
                 "docker container inspect c.before > /dev/null 2>&1 || exit 0\n"
                 "docker rm -fv c > /dev/null 2>&1\n"
@@ -204,7 +204,7 @@ FORMER = {
                 "docker start c > /dev/null\n",
             ),
         ),
-        (StartContainer("h", "w", "c"), Note("engine", "docker stop c > /dev/null\n")),
+        (StartContainer("h", "w", "c"), UndoRecord("engine", "docker stop c > /dev/null\n")),
         (AwaitLeader("h", "w"), None),
         (RemoveContainer("h", "w", "c"), None),
     ],
@@ -231,8 +231,8 @@ def files(host):
 
 
 def note(host, step_or_note):
-    found = step_or_note if isinstance(step_or_note, Note) else step_or_note.undo()
-    host.do(undo.write_down(found))
+    found = step_or_note if isinstance(step_or_note, UndoRecord) else step_or_note.undo()
+    host.do(undo.write_record(found))
 
 
 def test_files_go_back_in_the_order_they_came_and_nothing_of_the_notes_stays(host):
@@ -243,7 +243,7 @@ def test_files_go_back_in_the_order_they_came_and_nothing_of_the_notes_stays(hos
         note(host, WriteFile("h", "w", str(path), content, previous))
         path.write_text(content)
     assert path.read_text() == "three"
-    host.do(undo.take_back())
+    host.do(undo.roll_back())
     assert files(host) == before
     assert not host.path("/var/lib/overweave").exists()
 
@@ -254,7 +254,7 @@ def test_a_drop_in_gets_its_former_name_back(host):
     note(host, WriteFile("h", "w", str(path), "new", HOSTILE, replaces=str(former)))
     former.unlink()
     path.write_text("new")
-    host.do(undo.take_back())
+    host.do(undo.roll_back())
     assert files(host) == {"etc/90-x.conf": HOSTILE}
 
 
@@ -265,30 +265,30 @@ def test_what_was_settled_stays(host):
     host.do(undo.forget())
     assert files(host) == {"etc/x.conf": "new"}
     host.do(undo.forget())
-    host.do(undo.take_back())
+    host.do(undo.roll_back())
     assert files(host) == {"etc/x.conf": "new"}
 
 
 def test_notes_are_for_root_only_and_there_before_the_unit_that_reads_them_at_boot(host):
     note(host, RestartEngine("h", "w"))
-    notes = host.path(undo.NOTES)
+    notes = host.path(undo.UNDO_FOLDER)
     assert stat.S_IMODE(notes.stat().st_mode) == 0o700
     assert stat.S_IMODE(host.path(undo.UNIT).stat().st_mode) == 0o644
     assert host.path(undo.LINK).is_symlink()
     unit = host.path(undo.UNIT).read_text()
-    assert f"ExecStart=/bin/sh {undo.NOTES}/take-back boot {undo.UNIT} {undo.LINK}\n" in unit
-    assert f"ConditionPathExists={undo.NOTES}/take-back\n" in unit
+    assert f"ExecStart=/bin/sh {undo.UNDO_FOLDER}/take-back boot {undo.UNIT} {undo.LINK}\n" in unit
+    assert f"ConditionPathExists={undo.UNDO_FOLDER}/take-back\n" in unit
     subprocess.run(["sh", "-n", notes / "take-back"], check=True)
 
 
 def test_the_engine_is_restarted_only_where_that_was_tried(host):
     path = host.path("/etc/x.conf")
     note(host, WriteFile("h", "w", str(path), "new"))
-    host.do(undo.take_back())
+    host.do(undo.roll_back())
     log = host.root / "systemctl.log"
     assert log.read_text() == "daemon-reload\n", "systemd may have read the unit with the file"
     note(host, RestartEngine("h", "w"))
-    host.do(undo.take_back())
+    host.do(undo.roll_back())
     assert [line for line in log.read_text().splitlines() if line.startswith("st")] == [
         "stop docker.service",
         "start docker.service",
@@ -296,47 +296,47 @@ def test_the_engine_is_restarted_only_where_that_was_tried(host):
 
 
 def test_what_can_not_be_taken_back_is_kept_and_tried_again(host):
-    note(host, Note("file", "test -e may-go\n"))
+    note(host, UndoRecord("file", "test -e may-go\n"))
     with pytest.raises(Exception, match="exit code 1"):
-        host.do(undo.take_back())
-    assert host.path(undo.NOTES).exists()
+        host.do(undo.roll_back())
+    assert host.path(undo.UNDO_FOLDER).exists()
     host.do(change_script(": > may-go"))
-    host.do(undo.take_back())
-    assert not host.path(undo.NOTES).exists()
+    host.do(undo.roll_back())
+    assert not host.path(undo.UNDO_FOLDER).exists()
 
 
 def test_what_was_taken_back_is_not_taken_back_again(host):
-    note(host, Note("file", "test -e may-go\n"))
-    note(host, Note("file", "echo once >> said\n"))
+    note(host, UndoRecord("file", "test -e may-go\n"))
+    note(host, UndoRecord("file", "echo once >> said\n"))
     for _ in range(2):
         with pytest.raises(Exception, match="exit code 1"):
-            host.do(undo.take_back())
+            host.do(undo.roll_back())
     # A note that is made meanwhile comes behind those that are left.
-    note(host, Note("file", "echo twice >> said; : > may-go\n"))
-    host.do(undo.take_back())
+    note(host, UndoRecord("file", "echo twice >> said; : > may-go\n"))
+    host.do(undo.roll_back())
     assert (host.root / "said").read_text() == "once\ntwice\n"
-    assert not host.path(undo.NOTES).exists()
+    assert not host.path(undo.UNDO_FOLDER).exists()
 
 
 def test_an_engine_that_does_not_answer_keeps_what_needs_it(host):
-    note(host, Note("engine", "echo done >> said\n"))
+    note(host, UndoRecord("engine", "echo done >> said\n"))
     (host.root / "wont-start").touch()
     with pytest.raises(Exception, match="exit code 1"):
-        host.do(undo.take_back())
+        host.do(undo.roll_back())
     assert not (host.root / "said").exists()
     (host.root / "wont-start").unlink()
-    host.do(undo.take_back())
+    host.do(undo.roll_back())
     assert (host.root / "said").read_text() == "done\n"
 
 
 def test_what_was_set_aside_goes_when_all_is_settled(host):
-    note(host, Note("settle", "echo removed >> said\n"))
+    note(host, UndoRecord("settle", "echo removed >> said\n"))
     host.do(undo.forget())
     assert (host.root / "said").read_text() == "removed\n"
-    note(host, Note("settle", "echo removed >> said\n"))
-    host.do(undo.take_back())
+    note(host, UndoRecord("settle", "echo removed >> said\n"))
+    host.do(undo.roll_back())
     assert (host.root / "said").read_text() == "removed\n"
-    assert not host.path(undo.NOTES).exists()
+    assert not host.path(undo.UNDO_FOLDER).exists()
 
 
 def test_what_a_store_ran_in_goes_when_its_move_is_settled():
@@ -360,7 +360,7 @@ def test_an_earlier_secret_is_set_aside_beside_itself_and_is_in_no_note(host, tm
     path.write_text("old")
     step = WriteSecret("h", "w", str(path), Secret("new"), there=True)
     put_away, settle = step.set_aside()
-    assert settle == Note("settle", f"rm -f {path}.before\n")
+    assert settle == UndoRecord("settle", f"rm -f {path}.before\n")
     for _ in range(2):
         # A second time, as after an interruption: what is there by then is not the earlier one.
         assert subprocess.run(put_away.words, check=False).returncode == 0
@@ -371,10 +371,10 @@ def test_an_earlier_secret_is_set_aside_beside_itself_and_is_in_no_note(host, tm
 
 
 def test_notes_that_lost_their_script_get_it_again(host):
-    note(host, Note("file", "echo first >> said\n"))
-    (host.path(undo.NOTES) / "take-back").write_text("")
-    note(host, Note("file", "echo second >> said\n"))
-    host.do(undo.take_back())
+    note(host, UndoRecord("file", "echo first >> said\n"))
+    (host.path(undo.UNDO_FOLDER) / "take-back").write_text("")
+    note(host, UndoRecord("file", "echo second >> said\n"))
+    host.do(undo.roll_back())
     assert (host.root / "said").read_text() == "second\nfirst\n"
 
 
@@ -404,9 +404,9 @@ def test_a_step_from_outside_the_package_is_run_and_rolled_back(host):
             raise OverweaveError("and then it failed")
 
         def undo(self):
-            return Note("file", "echo undone >> said\n")
+            return UndoRecord("file", "echo undone >> said\n")
 
-    world = World({"h": host}, None, FakeClock(), Cancel(), lambda host, text: None)
+    world = StepContext({"h": host}, None, FakeClock(), Cancel(), lambda host, text: None)
     with pytest.raises(OverweaveError, match="and then it failed"):
         apply(make_plan(Stage("marks", (Mark("h", "w"),), guarded=True)), world)
     assert (host.root / "said").read_text() == "done\nundone\n"
@@ -415,10 +415,10 @@ def test_a_step_from_outside_the_package_is_run_and_rolled_back(host):
 def test_hosts_leave_a_swarm_and_who_goes_on_forgets_them():
     join = JoinSwarm("h", "w", "10.0.0.2", "m", ("10.0.0.1:2377",), manager=False)
     call = 'sh "${0%/*}/take-back"'
-    assert join.undo() == Note("engine", f'{call} leave "$0" wait\n')
-    assert join.undo_elsewhere() == ("m", Note("engine", f'{call} forget 10.0.0.2 "$0"\n'))
+    assert join.undo() == UndoRecord("engine", f'{call} leave "$0" wait\n')
+    assert join.undo_elsewhere() == ("m", UndoRecord("engine", f'{call} forget 10.0.0.2 "$0"\n'))
     begin = InitSwarm("m", "w", "10.0.0.1", 4789)
-    assert begin.undo() == Note("engine", f'{call} leave "$0"\n')
+    assert begin.undo() == UndoRecord("engine", f'{call} leave "$0"\n')
     assert CreateNetwork("m", "w", "lan", {"Attachable": True}).undone_by(begin)
     assert not CreateNetwork("m", "w", "bridge", {}).undone_by(begin)
 
@@ -444,7 +444,7 @@ def test_only_what_a_step_has_made_itself_is_removed(host, hours, removed):
     note(host, RunContainer("h", "w", "app", {"Image": "x"}))
     created = datetime.now(UTC) + timedelta(hours=hours)
     (host.root / "created").write_text(f'"{created:%Y-%m-%dT%H:%M:%S.%f}123Z"\n')
-    host.do(undo.take_back())
+    host.do(undo.roll_back())
     assert (host.root / "removed").exists() is removed
 
 
@@ -473,7 +473,7 @@ def test_a_network_that_was_replaced_is_created_again_unless_there_is_one(host, 
     if there:
         network.touch()
     note(host, RemoveNetwork("h", "w", "lan", FORMER))
-    host.do(undo.take_back())
+    host.do(undo.roll_back())
     created = "network create --driver overlay --subnet 10.9.0.0/24"
     assert network.read_text().startswith("" if there else created)
     assert (host.root / "tries").exists() is not there
@@ -518,8 +518,8 @@ def test_a_busy_engine_is_asked_again_to_leave_the_swarm_that_is_taken_back(host
     (host.root / "swarm").mkdir()
     (host.root / "swarm" / "worker").touch()
     if left:
-        host.do(undo.take_back())
+        host.do(undo.roll_back())
     else:
         with pytest.raises(CommandFailed, match=answers[0]):
-            host.do(undo.take_back())
+            host.do(undo.roll_back())
     assert (host.root / "tries").read_text().count("try") == tries

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
+from overweave.core.frozen import frozen
 from overweave.core.model import CONTAINER, SERVICE, SPEC_LABEL, Fleet
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
@@ -11,7 +10,7 @@ from overweave.remote.facts.store.service import UNIT
 from overweave.remote.stores import consul, etcd
 
 
-@dataclass(frozen=True)
+@frozen
 class Part:
     """``run_as``: a container or a service, as in `Store`. ``ours``: Overweave made it. ``made_from``: the
     digest of its settings, "" for a service that is stopped. ``label``: its name for people. ``container``:

@@ -63,7 +63,7 @@ class ClusterStoreBackend(Backend):
             fleet = replace(fleet, store=fleet.store.of_kind(fleet.backend))
         return placement.mark_servers(fleet, hosts)
 
-    def carries(self, host: HostFacts) -> bool:
+    def is_member(self, host: HostFacts) -> bool:
         return host.uses_store
 
     def creates_networks(self, host: HostFacts) -> bool:
@@ -88,7 +88,7 @@ class ClusterStoreBackend(Backend):
             session.progress("", "`fab rotate-tunnel-keys` replaces the keys of the tunnel alone")
         refuse_without_consul(session.fleet)
         refuse_part(facts)
-        session.remember(replace(facts, next_ca=certificates.new_authority(certificates.now())))
+        session.remember(replace(facts, next_ca=certificates.new_ca(certificates.now())))
 
     def gossip_to_join(self, facts: FleetFacts) -> dict[str, str]:
         advertise, refused = addresses(facts)

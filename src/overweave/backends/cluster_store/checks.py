@@ -53,7 +53,7 @@ class ClusterStoreChecks(Checks):
 
     def doctor(self) -> Added[DoctorCheck]:
         from overweave.overlay.doctor import endpoints as shared
-        from overweave.overlay.doctor import engines, forwarding, leftovers, standing
+        from overweave.overlay.doctor import engines, forwarding, from_preflight, leftovers
 
         from .doctor import endpoints, gossip, maintenance, records, store
 
@@ -68,10 +68,10 @@ class ClusterStoreChecks(Checks):
                 records.unreadable,
                 endpoints.unseen,
             ),
-            standing.preflight_findings: (maintenance.scheduled, maintenance.ending),
+            from_preflight.preflight_findings: (maintenance.scheduled, maintenance.ending),
         }
 
-    def standing(self) -> Sequence[Check]:
+    def preflight_in_doctor(self) -> Sequence[Check]:
 
         from .preflight import engine
 

@@ -9,9 +9,9 @@ so their engines restart in the batches. A store that runs as a service comes be
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from functools import cached_property
 
+from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.overlay import anchor
 from overweave.overlay.addresses import addresses
@@ -42,7 +42,7 @@ from . import host as cluster_host
 from .host_steps import HostSteps, Situation, host_steps
 
 
-@dataclass(frozen=True)
+@frozen
 class StorePlanner(Situation):
     """The situation, and the steps of all hosts by phase."""
 

@@ -17,7 +17,7 @@ from overweave.overlay.gather import ask_until, gather_facts
 from overweave.overlay.session import Session
 from overweave.remote import certificates
 from overweave.remote.certificates import Issuer
-from overweave.remote.facts.credentials import AUTHORITY, settled
+from overweave.remote.facts.credentials import AUTHORITY, resolve_credentials
 from overweave.remote.facts.fleet import FleetFacts, StoreFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.store import etcd as etcd_facts
@@ -51,7 +51,7 @@ def gather(session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
         facts = replace(facts, issuer=_issuer(last, hosts))
         if not fleet.store.in_etcd:
             known = (hosts[name].credentials.known for name in fleet.names)
-            facts = replace(facts, credentials=settled(known, last.credentials))
+            facts = replace(facts, credentials=resolve_credentials(known, last.credentials))
     # The clients of the store need these facts.
     return _gather_cluster(session, session.remember(facts))
 
@@ -84,7 +84,7 @@ def _issuer(before: FleetFacts, hosts: Mapping[str, HostFacts]) -> Issuer:
     """The issuer of the facts ``before``, or a new one, with the certificates that the hosts have now."""
     last, now = before.issuer, certificates.now()
     texts = {name: host.credentials.text(consul.TLS) for name, host in hosts.items()}
-    authority = before.next_ca or certificates.settled(
+    authority = before.next_ca or certificates.resolve_ca(
         (host.credentials.text(AUTHORITY) for host in hosts.values()), now, last.authority if last else None
     )
     return Issuer(

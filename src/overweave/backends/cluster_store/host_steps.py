@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import cached_property
 
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.overlay import address_unit, boot_unit
 from overweave.overlay.images import provide_images
@@ -21,7 +21,7 @@ from .batches import in_order
 from .lost_records import networks_are_gone
 
 
-@dataclass(frozen=True)
+@frozen
 class Situation(Planner):
     """The facts of all hosts, and what follows from them for the store."""
 
@@ -58,7 +58,7 @@ class Situation(Planner):
         return () if self.keeps_quorum else self.fleet.servers
 
 
-@dataclass(frozen=True)
+@frozen
 class HostSteps:
     """The steps of one host. Those of a field run on all hosts before those of the next field begin."""
 

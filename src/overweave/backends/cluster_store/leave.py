@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import cached_property
 from ipaddress import IPv4Address
 
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.overlay import boot_unit
 from overweave.overlay.doctor.forwarding import FLOOD_MAC
 from overweave.overlay.doctor.places import Places, find
@@ -25,21 +26,21 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.namespaces import belongs
 from overweave.remote.facts.parsing import ipv4
-from overweave.remote.facts.store.consul import Member, Peer
+from overweave.remote.facts.store.consul import ConsulMember, Peer
 from overweave.remote.facts.store.records import NODES, Endpoint
 from overweave.remote.gossip.events import Left
 from overweave.remote.steps import (
+    AnnounceLeft,
     ForgetAgent,
     KeyWrite,
     LeaveNetwork,
-    MendRows,
     PassGate,
     Plan,
     PutKeys,
+    RepairFdb,
     RestartEngine,
     Stage,
     Step,
-    TellLeft,
     make_plan,
 )
 from overweave.remote.stores import consul
@@ -92,7 +93,7 @@ def remove_traces(
     return make_plan_of(phases, Traces(live, name, address, known, via, endpoints)).stages
 
 
-@dataclass(frozen=True)
+@frozen
 class LeavingHost:
     """A host that leaves, and answers."""
 
@@ -151,17 +152,17 @@ def remove_images_and_records(leaving: LeavingHost) -> Stage:
     return Stage("what was brought along", tuple(forget_deployment(leaving.live.fleet, leaving.host)))
 
 
-@dataclass(frozen=True)
+@frozen
 class Known:
     """What the store knows of a host that leaves: its agents, the voting servers, and the engines'
     registration keys by ``address:port``."""
 
-    members: Sequence[Member] = ()
+    members: Sequence[ConsulMember] = ()
     peers: Sequence[Peer] = ()
     registered: Mapping[str, bytes] = field(default_factory=dict)
 
 
-@dataclass(frozen=True)
+@frozen
 class Traces:
     """The traces of the host that was at ``address``. ``live`` describes the other hosts; ``via`` is one of
     them that runs the store; ``endpoints`` are those that the host had."""
@@ -207,7 +208,7 @@ def announce_removed_endpoints(traces: Traces) -> Stage:
     """
     gone = endpoints_to_announce(traces)
     steps = (
-        TellLeft(host, "no engine announces this", str(view.address), gone)
+        AnnounceLeft(host, "no engine announces this", str(view.address), gone)
         for host, view in traces.live.facts.views.items()
     )
     return Stage("news", tuple(steps) if gone else ())
@@ -248,7 +249,7 @@ def remove_fdb_entries(traces: Traces) -> Stage:
     return Stage("rows", tuple(entries_to(traces.live, traces.address, why)))
 
 
-def entries_to(live: Live, address: str, why: str) -> list[MendRows]:
+def entries_to(live: Live, address: str, why: str) -> list[RepairFdb]:
     """Steps that delete every entry that leads to this VTEP, on all hosts."""
     steps = []
     networks = live.networks.values()
@@ -265,7 +266,7 @@ def entries_to(live: Live, address: str, why: str) -> list[MendRows]:
                     n.address for n in space.neighbours if n.device == device.name and n.mac in only_there
                 )
                 if leads:
-                    steps.append(MendRows(host, why, network, name, device.name, (), neighbours, leads))
+                    steps.append(RepairFdb(host, why, network, name, device.name, (), neighbours, leads))
     return steps
 
 

@@ -14,7 +14,7 @@ from overweave.overlay.addresses import addresses
 from overweave.remote.facts.boot_unit import UNIT_FILE
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.parsing import ipv4
-from overweave.remote.facts.store.consul import Member
+from overweave.remote.facts.store.consul import ConsulMember
 from overweave.remote.facts.store.records import Endpoint
 from overweave.remote.stores import consul
 
@@ -57,7 +57,7 @@ def without_engine(live: Live, address: str, held: Collection[str] = ()) -> Live
     return replace(live, facts=replace(live.facts, views=views), records=records)
 
 
-def still_answers(live: Live, members: Sequence[Member], address: str) -> bool:
+def still_answers(live: Live, members: Sequence[ConsulMember], address: str) -> bool:
     """Whether an engine or a store agent at this address still answers its peers."""
     return any(
         m.alive and str(m.address) == address for view in live.facts.views.values() for m in view.members
@@ -72,7 +72,9 @@ def endpoints_at(live: Live, address: str) -> tuple[Endpoint, ...]:
 HINT = "give the address that the host had: --address ADDRESS"
 
 
-def strangers(live: Live, members: Sequence[Member], among: Collection[str]) -> dict[str, frozenset[str]]:
+def strangers(
+    live: Live, members: Sequence[ConsulMember], among: Collection[str]
+) -> dict[str, frozenset[str]]:
     """Addresses of engines outside these hosts, with their names, as the store, the gossips and the hosts
     ``among`` know them."""
     names_at: dict[str, set[str]] = {}

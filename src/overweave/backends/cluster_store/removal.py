@@ -21,7 +21,7 @@ from overweave.remote.facts.live import Live
 from overweave.remote.facts.networks import NONE_HERE
 from overweave.remote.facts.parsing import reading_answer, text
 from overweave.remote.facts.store import consul as store_facts
-from overweave.remote.facts.store.consul import Member
+from overweave.remote.facts.store.consul import ConsulMember
 from overweave.remote.facts.store.records import NODES
 from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
 from overweave.remote.gossip.exchange import view
@@ -115,7 +115,7 @@ def known_of_host(session: Session) -> Known:
     )
 
 
-def store_agents(session: Session) -> Sequence[Member]:
+def store_agents(session: Session) -> Sequence[ConsulMember]:
     """The agents of the Consul store; etcd has none."""
     return () if session.fleet.store.in_etcd else store_facts.members(consul_client(session))
 

@@ -87,7 +87,7 @@ def _etcd_state(session: Session, facts: FleetFacts, answers: EtcdAnswers) -> St
 
 def servers_of_etcd(
     session: Session, facts: FleetFacts
-) -> tuple[tuple[etcd_facts.Member, etcd_facts.ServerState | str], ...]:
+) -> tuple[tuple[etcd_facts.EtcdMember, etcd_facts.ServerState | str], ...]:
     """All servers of a store in etcd, each with its state or the reason why it does not answer. Raises
     `StoreError` if no server lists them."""
     members = etcd_facts.members(etcd_client(session))

@@ -4,15 +4,16 @@ Pure."""
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import KW_ONLY, dataclass, field, replace
+from dataclasses import KW_ONLY, field, replace
 from datetime import datetime, timedelta
 
 from overweave.backends.cluster_store.backup.format import Network, networks_of
+from overweave.core.frozen import frozen
 from overweave.core.model import Store
 from overweave.remote.certificates import RENEW_DAYS
 from overweave.remote.facts.store import etcd
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.consul import Agent, Lease, Member, Peer, Raft
+from overweave.remote.facts.store.consul import Agent, ConsulMember, Lease, Peer, Raft
 from overweave.remote.facts.store.etcd_keys import Keys
 from overweave.remote.facts.store.records import NODES, Records
 
@@ -22,7 +23,7 @@ NONE = "no store runs on any of these hosts"
 LEADERLESS = "the store has no leader: it accepts no writes, and no container can join an overlay"
 
 
-@dataclass(frozen=True)
+@frozen
 class Answers:
     """What a store answered. ``store_at``: the host that was asked, "" if no store runs. ``engines``: the
     nodes that must be registered, by host. ``certificates``: when each host's certificate expires, None if
@@ -37,29 +38,29 @@ class Answers:
     now: datetime | None = None
 
 
-@dataclass(frozen=True)
+@frozen
 class ConsulAnswers(Answers):
     """``agents``: what agents say about themselves, by id; ``silent``: why others don't answer, by host."""
 
     peers: Sequence[Peer] = ()
-    members: Sequence[Member] = ()
+    members: Sequence[ConsulMember] = ()
     agents: Mapping[str, Agent] = field(default_factory=dict)
     silent: Mapping[str, str] = field(default_factory=dict)
     leases: Sequence[Lease] = ()
     records: Records | None = None
 
 
-@dataclass(frozen=True)
+@frozen
 class EtcdAnswers(Answers):
     """``servers``: all of them, each with its state or the reason why it does not answer; ``silent``: why the
     server on ``store_at`` does not list them. ``keys``: those under `records.ROOT`."""
 
-    servers: Sequence[tuple[etcd.Member, etcd.ServerState | str]] = ()
+    servers: Sequence[tuple[etcd.EtcdMember, etcd.ServerState | str]] = ()
     silent: str = ""
     keys: Keys | None = None
 
 
-@dataclass(frozen=True)
+@frozen
 class EtcdRaft:
     """Raft on a server of etcd, which does not say when it last heard from the leader."""
 
@@ -69,8 +70,8 @@ class EtcdRaft:
     last_contact: None = None
 
 
-@dataclass(frozen=True)
-class Server:
+@frozen
+class ServerStatus:
     """``state`` comes from the gossip, for etcd from the server's own answer. ``raft`` is None if the server
     did not answer."""
 
@@ -83,7 +84,7 @@ class Server:
     raft: Raft | EtcdRaft | None
 
 
-@dataclass(frozen=True)
+@frozen
 class EngineState:
     """``host`` is "" for an engine outside the fleet. ``session`` is "" if it has none, and always in etcd,
     where ``registered`` means that the engine has its key. ``ttl`` is the session's, or the time that the key
@@ -96,7 +97,7 @@ class EngineState:
     registered: bool
 
 
-@dataclass(frozen=True)
+@frozen
 class Certificate:
     """``host`` is "" for the CA; ``ends`` is None if no certificate works."""
 
@@ -104,7 +105,7 @@ class Certificate:
     ends: datetime | None
 
 
-@dataclass(frozen=True)
+@frozen
 class StoreState:
     """``problems`` are sentences; ``store`` is the kind as people write it. ``others`` counts sessions that
     do not belong to an engine. ``keys`` and ``bytes`` count those under `records.ROOT`, and ``largest`` is
@@ -113,8 +114,8 @@ class StoreState:
     store: str
     store_at: str
     leader: str
-    servers: tuple[Server, ...]
-    clients: tuple[Member, ...]
+    servers: tuple[ServerStatus, ...]
+    clients: tuple[ConsulMember, ...]
     engines: tuple[EngineState, ...]
     others: int
     keys: int
@@ -162,11 +163,11 @@ def summarize_etcd(answers: EtcdAnswers) -> StoreState:
 def _store_state(
     answers: Answers,
     store: str,
-    servers: tuple[Server, ...],
+    servers: tuple[ServerStatus, ...],
     engines: tuple[EngineState, ...],
     records: Records | None,
     *,
-    clients: tuple[Member, ...] = (),
+    clients: tuple[ConsulMember, ...] = (),
     others: int = 0,
 ) -> StoreState:
     sizes = records.sizes if records else {}
@@ -188,10 +189,10 @@ def _store_state(
     )
 
 
-def _server(member: etcd.Member, answer: etcd.ServerState | str) -> Server:
+def _server(member: etcd.EtcdMember, answer: etcd.ServerState | str) -> ServerStatus:
     if isinstance(answer, str):
-        return Server(member.name, member.address, False, True, "failed", "", None)
-    return Server(
+        return ServerStatus(member.name, member.address, False, True, "failed", "", None)
+    return ServerStatus(
         member.name,
         member.address,
         leader=answer.leader == member.id,
@@ -202,12 +203,12 @@ def _server(member: etcd.Member, answer: etcd.ServerState | str) -> Server:
     )
 
 
-def _server_states(answers: ConsulAnswers) -> tuple[Server, ...]:
+def _server_states(answers: ConsulAnswers) -> tuple[ServerStatus, ...]:
     """The servers in raft's configuration. Without a leader that is unknown, and the gossip lists them."""
     by_id = {m.id: m for m in answers.members}
     rafts = {id_: agent.raft for id_, agent in answers.agents.items()}
     servers = [
-        Server(
+        ServerStatus(
             name=member.name if (member := by_id.get(peer.id)) else "",
             address=peer.address,
             leader=peer.leader,
@@ -220,7 +221,7 @@ def _server_states(answers: ConsulAnswers) -> tuple[Server, ...]:
     ]
     known = {peer.id for peer in answers.peers}
     servers += [
-        Server(m.name, m.address, False, False, m.state, m.version, rafts.get(m.id))
+        ServerStatus(m.name, m.address, False, False, m.state, m.version, rafts.get(m.id))
         for m in answers.members
         if m.server and m.id not in known and m.state != "left"
     ]

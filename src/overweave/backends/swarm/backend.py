@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 class SwarmBackend(Backend):
     noun = scope = "swarm"
     attachable = keeps_addresses = ipv6 = True
-    settle_seconds = SWARM_SETTLE_SECONDS
+    convergence_seconds = SWARM_SETTLE_SECONDS
     instead_of_store = "`fab status` shows its managers; each of them has the swarm's state"
 
     assign_roles = staticmethod(managers.mark_managers)
@@ -58,7 +58,7 @@ class SwarmBackend(Backend):
 
         return SwarmRemoval()
 
-    def carries(self, host: HostFacts) -> bool:
+    def is_member(self, host: HostFacts) -> bool:
         return host.member.active
 
     def creates_networks(self, host: HostFacts) -> bool:

@@ -66,7 +66,7 @@ class SwarmChecks(Checks):
             )
         }
 
-    def standing(self) -> Sequence[Check]:
+    def preflight_in_doctor(self) -> Sequence[Check]:
         from overweave.overlay.preflight import covered, path_quality
 
         from .preflight import swarm, swarm_nodes

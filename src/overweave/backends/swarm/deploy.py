@@ -7,10 +7,10 @@ engines gossip on port 7946 with the swarm's keys, and containers join an attach
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from functools import cached_property
 
 from overweave.core.engine_versions import version
+from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6, with_port
 from overweave.core.model import Fleet
 from overweave.overlay import address_unit, boot_unit
@@ -28,7 +28,7 @@ from overweave.overlay.planner import (
 )
 from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.swarm.nodes import Member, Node
+from overweave.remote.facts.swarm.nodes import Node, SwarmMembership
 from overweave.remote.steps import (
     ChangeAutolock,
     ChangeRole,
@@ -51,7 +51,7 @@ FIRST_WITH_INGRESS = (17, 5)
 """The first engines whose ingress network can be replaced."""
 
 
-@dataclass(frozen=True)
+@frozen
 class SwarmPlanner(Planner):
     """The facts of hosts whose engines all run, and what follows from them for the whole deployment."""
 
@@ -64,7 +64,7 @@ class SwarmPlanner(Planner):
         return manager_ports(self.facts)
 
     @cached_property
-    def members(self) -> dict[str, Member]:
+    def members(self) -> dict[str, SwarmMembership]:
         return {name: self.facts.hosts[name].member for name in self.fleet.names}
 
     @cached_property

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from functools import cached_property
 
 from overweave.core.errors import Refused, refuse
+from overweave.core.frozen import frozen
 from overweave.core.model import ANCHOR_LABEL
 from overweave.overlay import address_unit, boot_unit
 from overweave.overlay.images import forget_deployment
 from overweave.overlay.leaving import WHY, engine_down, in_use_by, remove_own_containers, users_on_overlays
 from overweave.overlay.network import remove_gateway_bridge
 from overweave.overlay.phases import make_plan_of
-from overweave.overlay.proof.noted import NOTES
+from overweave.overlay.proof.proof_record import PROOF_RECORDS
 from overweave.remote.facts.attachments import Attachment
-from overweave.remote.facts.engine import SWARMS
+from overweave.remote.facts.engine import SWARM_TASK_LABEL
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts
@@ -89,7 +89,7 @@ def remove_dead(live: Live, name: str, address: str) -> tuple[Plan, str]:
     return make_plan_of(phases, DeadNode(name, node, manager, successor)), node.address
 
 
-@dataclass(frozen=True)
+@frozen
 class DeadNode:
     """A host that is gone for good. ``manager``: the host that removes its node."""
 
@@ -100,7 +100,7 @@ class DeadNode:
     why: str = "the host is gone for good"
 
 
-@dataclass(frozen=True)
+@frozen
 class LeavingNode:
     """A host that leaves, and answers."""
 
@@ -136,12 +136,12 @@ class LeavingNode:
     @property
     def tasks(self) -> list[str]:
         """Running containers of services."""
-        return [c.name for c in self.host.containers if SWARMS in c.labels and c.running]
+        return [c.name for c in self.host.containers if SWARM_TASK_LABEL in c.labels and c.running]
 
     @cached_property
     def users(self) -> list[Attachment]:
         """The users' containers on overlays, without those of services."""
-        of_services = {c.name for c in self.host.containers if SWARMS in c.labels}
+        of_services = {c.name for c in self.host.containers if SWARM_TASK_LABEL in c.labels}
         attachments = users_on_overlays(self.live, self.name) if self.host.member.there else ()
         return [a for a in attachments if a.container not in of_services]
 
@@ -222,7 +222,7 @@ def remove_images_and_records(leaving: LeavingNode) -> Stage:
     fleet = leaving.live.fleet
     anchored = (name for c in leaving.host.containers if ANCHOR_LABEL in c.labels for name in c.networks)
     proofs = (
-        RemoveFile(leaving.name, WHY, f"{NOTES}/{network}", with_folder=True)
+        RemoveFile(leaving.name, WHY, f"{PROOF_RECORDS}/{network}", with_folder=True)
         for network in dict.fromkeys((fleet.network.name, *anchored))
         if "/" not in network
     )

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from overweave.core.errors import refuse
 from overweave.core.findings import Finding, error, refusals, warning
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.overlay import changes, restarts
 from overweave.overlay.gather import gather_facts
@@ -26,7 +27,7 @@ from .endpoints import manager_ports
 from .gather import gather_for_swarm
 
 
-@dataclass(frozen=True)
+@frozen
 class Planned:
     """``plan`` is empty if the swarm already has a leader, as after an interrupted run. ``gone`` are the
     addresses of managers that are treated as gone for good."""
@@ -59,7 +60,7 @@ def make_recovery(session: Session, host: str) -> Planned:
 
 def forget(session: Session, gone: Sequence[str]) -> None:
     """Remove the nodes of managers that are gone."""
-    apply(forgetting(gather_facts(session), gone), changes.world(session))
+    apply(forgetting(gather_facts(session), gone), changes.step_context(session))
 
 
 def proven(session: Session, host: str, *, again: bool) -> Matrix:
@@ -70,7 +71,7 @@ def proven(session: Session, host: str, *, again: bool) -> Matrix:
     if not matrix.failed or not again:
         return matrix
     session.progress(host, "some pairs fail: restarting the engine, so that it announces its containers")
-    apply(make_plan(*restart(facts, host)), changes.world(session))
+    apply(make_plan(*restart(facts, host)), changes.step_context(session))
     return changes.proven(session, gather_facts(session))
 
 

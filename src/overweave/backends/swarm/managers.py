@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from overweave.core.command import Secret
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.overlay.roles import default_servers, spread
 from overweave.remote.facts.engine import Engine
@@ -110,7 +111,7 @@ def mark_managers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
     return with_managers(fleet, chosen)
 
 
-@dataclass(frozen=True)
+@frozen
 class Succession:
     """The ``host`` that becomes a manager, and the id of its ``node``; "" for none. If one is needed and
     there is none, ``cost`` says what the swarm loses."""

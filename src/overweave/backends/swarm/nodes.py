@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from overweave.core.grouping import grouped
 from overweave.core.printable import one_line
-from overweave.remote.facts.engine import NOBODYS
+from overweave.remote.facts.engine import MANAGED_LABELS
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import ACTIVE, Node
@@ -72,6 +72,6 @@ def drained(facts: FleetFacts) -> dict[str, str]:
         node, host = facts.node(name), facts.hosts[name]
         if node and node.availability != ACTIVE and host.running:
             on_it = (c for c in host.containers if network in c.networks)
-            if not any(c.running or not NOBODYS & c.labels.keys() for c in on_it):
+            if not any(c.running or not MANAGED_LABELS & c.labels.keys() for c in on_it):
                 closed[name] = one_line(node.availability, 40)
     return closed if len(facts.fleet.names) - len(closed) > 1 else {}

@@ -6,10 +6,11 @@ A record on the host says what it had. So each phase sees what is left to do, wh
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cached_property
 
 from overweave.core.errors import Refused, refuse
+from overweave.core.frozen import frozen
 from overweave.core.ip import with_port
 from overweave.overlay import address_unit, anchor, boot_unit
 from overweave.overlay.addresses import addresses
@@ -21,7 +22,7 @@ from overweave.remote.facts.before import REJOIN
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.swarm.nodes import ACTIVE, Member
+from overweave.remote.facts.swarm.nodes import ACTIVE, SwarmMembership
 from overweave.remote.facts.swarm.rejoin import Rejoin, Seats
 from overweave.remote.steps import (
     ChangeRole,
@@ -72,7 +73,7 @@ def as_left(facts: FleetFacts, name: str, state: str = "pending") -> FleetFacts:
     """The facts as if a host was just joining: it gets the address that a new one would."""
     host = facts.hosts[name]
     assert isinstance(host.engine, Engine)
-    left = replace(host, engine=replace(host.engine, member=Member(state)))
+    left = replace(host, engine=replace(host.engine, member=SwarmMembership(state)))
     return replace(facts, hosts={**facts.hosts, name: left})
 
 
@@ -119,7 +120,7 @@ def _stand_in(facts: FleetFacts, name: str) -> str:
     raise Refused(f"it is the only manager, and {why}", host=name, hint=f"{hint}; then try again")
 
 
-@dataclass(frozen=True)
+@frozen
 class Rejoining:
     facts: FleetFacts
     name: str

@@ -14,7 +14,7 @@ from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.swarm.rejoin import gather_seats, read_note
+from overweave.remote.facts.swarm.rejoin import gather_connections, read_record
 from overweave.remote.steps import Plan
 
 from . import rejoin
@@ -35,20 +35,20 @@ def make_plan(session: Session, facts: FleetFacts, name: str) -> Plan:
     if not host.running:
         raise Refused("its engine is down", host=name, hint="`systemctl start docker` there")
     if host.rejoining:
-        note = read_note(session.hosts[name])
+        note = read_record(session.hosts[name])
     elif host.advertised == rejoin.new_address(facts, name):
         return Plan()
     else:
-        note = rejoin.make_note(facts, name, gather_seats(session.hosts[name], facts.engines[name]))
+        note = rejoin.make_note(facts, name, gather_connections(session.hosts[name], facts.engines[name]))
     # A host that has left must be able to come back.
     then = gather_details(session, rejoin.as_left(facts, name))
-    refuse(refusals([f for check in (firewall.rules, paths.paths, tunnel.ways) for f in check(then)]))
+    refuse(refusals([f for check in (firewall.rules, paths.paths, tunnel.reachability) for f in check(then)]))
     return rejoin.rejoin(replace(facts, survey=then.survey), name, note)
 
 
 def carry_out(session: Session, plan: Plan) -> Matrix:
     try:
-        apply(plan, changes.world(session))
+        apply(plan, changes.step_context(session))
     except OverweaveError as e:
         e.also.append("the same command resumes from here")
         raise

@@ -5,7 +5,7 @@ from __future__ import annotations
 from overweave.core.engine_versions import version
 from overweave.core.errors import Refused
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import Plan, RenewAuthority, RenewJoinTokens, Stage, make_plan, some
+from overweave.remote.steps import Plan, RenewCa, RenewJoinTokens, Stage, make_plan, some
 
 from .managers import ASKED, manager_of
 
@@ -35,7 +35,7 @@ def certificates(facts: FleetFacts) -> Plan:
             hint="start them; if one is gone for good, `fab remove-host HOST --dead`",
         )
     why = "a rotation is already under way" if swarm.cluster.rotating else ASKED
-    return make_plan(Stage("authority", (RenewAuthority(manager, why, len(swarm.nodes)),)))
+    return make_plan(Stage("authority", (RenewCa(manager, why, len(swarm.nodes)),)))
 
 
 def join_tokens(facts: FleetFacts) -> Plan:

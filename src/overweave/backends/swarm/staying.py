@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from overweave.core.errors import Refused
 from overweave.core.grouping import grouped
 from overweave.core.model import PROBE_LABEL, SPEC_LABEL, Fleet
-from overweave.remote.facts.engine import SWARMS
+from overweave.remote.facts.engine import SWARM_TASK_LABEL
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.contents import Contents
@@ -117,7 +117,7 @@ def _containers_in_swarm(host: HostFacts) -> list[str]:
         c.name
         for c in host.containers
         if not {PROBE_LABEL, SPEC_LABEL} & c.labels.keys()
-        and (c.running if SWARMS in c.labels else networks.intersection(c.networks))
+        and (c.running if SWARM_TASK_LABEL in c.labels else networks.intersection(c.networks))
     ]
 
 

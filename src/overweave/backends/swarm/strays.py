@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum
 
+from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
 from overweave.overlay import anchor
-from overweave.remote.facts.engine import NOBODYS, Engine
+from overweave.remote.facts.engine import MANAGED_LABELS, Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts
 from overweave.remote.facts.swarm.rejoin import Seats
@@ -25,7 +25,7 @@ class Kind(Enum):
     TWICE = "a node, and listed once more"
 
 
-@dataclass(frozen=True)
+@frozen
 class Stray:
     """``records`` are the nodes that it was, the latest first."""
 
@@ -94,7 +94,9 @@ def recorded_seats(facts: FleetFacts, swarm: SwarmFacts, engine: Engine, record:
     """The networks and addresses that running containers lost when their engine left the swarm. The managers
     keep them with the node's record for a day. Nobody keeps aliases."""
     networks = {network.id: network.name for host in facts.hosts.values() for network in host.networks}
-    users = {c.id: c for c in engine.containers if (c.running or c.paused) and not NOBODYS & c.labels.keys()}
+    users = {
+        c.id: c for c in engine.containers if (c.running or c.paused) and not MANAGED_LABELS & c.labels.keys()
+    }
     seats: dict[str, dict[str, dict[str, object]]] = {}
     for joined in swarm.contents.joined if swarm.contents else ():
         container, network = users.get(joined.container), networks.get(joined.network)

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from functools import cached_property
 
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.overlay import address_unit, boot_unit
 from overweave.overlay.network import remove_anchors, remove_gateway_bridge, remove_left_over_probes
@@ -47,7 +47,7 @@ def teardown(facts: FleetFacts) -> Plan:
     return make_plan(*make_plan_of(phases, Teardown(facts)).stages, remove_images_and_records(facts))
 
 
-@dataclass(frozen=True)
+@frozen
 class Teardown:
     """The facts of all hosts, and what follows from them for the whole teardown."""
 

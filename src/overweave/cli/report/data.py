@@ -11,7 +11,7 @@ from overweave.overlay.doctor.fault import Checkup, Fault
 from overweave.overlay.layers import layer_of
 from overweave.overlay.proof.matrix import Cause, Matrix, Pair, Verdict
 from overweave.overlay.status import State
-from overweave.remote.apply.world import Done
+from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts.audit_log import AuditLog, Entry
 from overweave.remote.steps import Plan, PutKeys, Stage, Step, WriteFile
 

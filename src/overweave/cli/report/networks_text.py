@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 
 from rich.cells import cell_len
 from rich.console import Console, ConsoleOptions, RenderableType
@@ -11,6 +10,7 @@ from rich.measure import Measurement
 from rich.table import Table
 from rich.text import Text
 
+from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
 from overweave.networks.model import Overview, Presence, Row
 
@@ -24,7 +24,7 @@ UNREPORTED = "?"
 """Shown for what no engine reported."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Report:
     """The table or the trees, then what is wrong, and which hosts did not report everything. It is in ASCII
     if the terminal supports nothing else."""

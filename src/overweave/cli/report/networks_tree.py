@@ -8,7 +8,7 @@ from rich.text import Text
 from rich.tree import Tree
 
 from overweave.core.wording import counted
-from overweave.networks.model import Device, Endpoint, HostTree, Member, NetworkTree, Sandbox, Vxlan
+from overweave.networks.model import Device, Endpoint, HostTree, NetworkTree, Sandbox, SandboxMember, Vxlan
 
 ID = 12
 """How many characters of an id are shown, as in Docker."""
@@ -129,7 +129,7 @@ class _Drawing:
             node.add(self._line("stopped", ", ".join(sandbox.waiting), "shares it when started", style=""))
 
 
-def _members(members: Sequence[Member]) -> str:
+def _members(members: Sequence[SandboxMember]) -> str:
     return ", ".join(f"{member.name} (pid {member.pid})" for member in members)
 
 

@@ -6,11 +6,12 @@ They replace those of an earlier run, whose green would otherwise outlive an out
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import datetime
 from html import escape
 from typing import Any
 
+from overweave.core.frozen import frozen
 from overweave.core.not_asked import NotAsked
 from overweave.core.printable import lines, one_line
 from overweave.core.render import fill
@@ -29,7 +30,7 @@ REASONS = {0: "untested", 2: "usage", 3: "unreachable", 4: "refused", 6: "timeou
 MOST_LINES = 30
 
 
-@dataclass(frozen=True)
+@frozen
 class NoResult:
     """``message`` is the error with its remedy. ``hosts`` is empty if the inventory could not be read."""
 

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from overweave.backends.swarm.services.matrix import KINDS, ServiceProof
 from overweave.backends.swarm.services.results import ExistingProof, Proven
-from overweave.overlay.knock_verdicts import NotChecked
 from overweave.overlay.proof.matrix import Verdict
+from overweave.overlay.syn_verdicts import NotChecked
 
 from .serialise import Data, keys, report
 

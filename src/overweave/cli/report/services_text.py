@@ -8,10 +8,10 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from overweave.backends.swarm.services.matrix import LARGE, MESH_PORT, ServiceProof
-from overweave.backends.swarm.services.results import ExistingProof, Proven, Way
+from overweave.backends.swarm.services.results import ExistingProof, PathResult, Proven
 from overweave.core.wording import counted
-from overweave.overlay.knock_verdicts import NotChecked, is_red, some
 from overweave.overlay.proof.matrix import Verdict, shown_detail
+from overweave.overlay.syn_verdicts import NotChecked, is_red, some
 
 from .terminal import plain_table
 
@@ -31,7 +31,9 @@ def services(result: ServiceProof) -> RenderableType:
     parts += [_line(NotChecked(), f"{host}: {why}") for host, why in result.left_out.items()]
     for kind in result.kinds:
         verdicts = {host: result.verdict(host, kind) for host in result.hosts if host not in result.left_out}
-        parts += _details([Way(kind, "", {h: v for h, v in verdicts.items() if isinstance(v, NotChecked)})])
+        parts += _details(
+            [PathResult(kind, "", {h: v for h, v in verdicts.items() if isinstance(v, NotChecked)})]
+        )
     return Group(table, *parts, *_causes(result.causes))
 
 
@@ -69,7 +71,7 @@ def _service(proven: Proven) -> Iterator[RenderableType]:
     yield Text()
 
 
-def _details(ways: Iterable[Way]) -> Iterator[Text]:
+def _details(ways: Iterable[PathResult]) -> Iterator[Text]:
     """One line for all hosts and paths that had the same result."""
     alike: dict[tuple[Verdict, str], list[str]] = {}
     for way in ways:

@@ -9,7 +9,7 @@ from overweave.backends.cluster_store.backup.restore import Restored
 from overweave.backends.cluster_store.servers.run import Planned
 from overweave.backends.cluster_store.store_status import StoreState
 from overweave.core.findings import Finding
-from overweave.remote.facts.store.backups import Kept
+from overweave.remote.facts.store.backups import StoredBackup
 from overweave.remote.steps import Plan
 
 from . import data
@@ -27,7 +27,7 @@ def backup(about: About, path: str) -> Data:
     return report("store-backup", file=path, **all_keys(about))
 
 
-def backups(by_host: Mapping[str, Sequence[Kept]], folder: str) -> Data:
+def backups(by_host: Mapping[str, Sequence[StoredBackup]], folder: str) -> Data:
     """``index`` is raft's. ``size`` is in bytes, null if unknown."""
     listed = [{"host": host, **all_keys(kept)} for host, backups in by_host.items() for kept in backups]
     return report("store-backups", folder=folder, backups=listed)

@@ -10,9 +10,9 @@ from rich.table import Table
 from rich.text import Text
 
 from overweave.backends.cluster_store.backup.format import About, Network
-from overweave.backends.cluster_store.store_status import EngineState, Server, StoreState
+from overweave.backends.cluster_store.store_status import EngineState, ServerStatus, StoreState
 from overweave.core.model import Store
-from overweave.remote.facts.store.backups import Kept
+from overweave.remote.facts.store.backups import StoredBackup
 from overweave.remote.facts.store.consul import Raft
 
 from .terminal import plain_table
@@ -46,7 +46,7 @@ def state(result: StoreState) -> RenderableType:
     return Group(*parts)
 
 
-def _servers_table(servers: Sequence[Server]) -> Table:
+def _servers_table(servers: Sequence[ServerStatus]) -> Table:
     table = plain_table(
         "server", "address", "agent", "raft", "votes", "commit index", "last contact", "version"
     )
@@ -99,7 +99,7 @@ def backup(about: About, path: str) -> RenderableType:
     return Group(headline, _networks_table(about.networks))
 
 
-def backups(by_host: Mapping[str, Sequence[Kept]], folder: str) -> RenderableType:
+def backups(by_host: Mapping[str, Sequence[StoredBackup]], folder: str) -> RenderableType:
     """The backups in the hosts' ``folder``, one row each, by host."""
     if not any(by_host.values()):
         return Text(f"no host has a backup of the store in {folder}")

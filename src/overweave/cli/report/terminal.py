@@ -4,7 +4,6 @@ little, because every command needs it."""
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Any
 
 from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
@@ -13,6 +12,7 @@ from rich.table import Table
 from rich.text import Text
 
 from overweave.cli import called_as
+from overweave.core.frozen import frozen
 from overweave.core.printable import lines
 
 STEP = 6
@@ -62,7 +62,7 @@ def width() -> int:
     return output.width if output.is_terminal else 80
 
 
-@dataclass(frozen=True)
+@frozen
 class Hanging:
     """One line of text. If it wraps, the rest is indented by ``indent`` columns."""
 

@@ -20,7 +20,7 @@ from overweave.core.printable import one_line
 from overweave.core.wording import counted
 from overweave.overlay.doctor.fault import Checkup
 from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.restarts import told_of_deleted
+from overweave.overlay.restarts import describe_deleted
 from overweave.overlay.status import State
 from overweave.remote.audit import BEGIN, BROKEN_OFF, OK, STEP, stamp
 from overweave.remote.facts.audit_log import AuditLog, Entry
@@ -71,7 +71,7 @@ def interruptions(plan: Plan, *others: str) -> str:
             stopped += [f"{name} on {step.host}" for name in step.stops if name not in step.deletes]
     if not (names := ", ".join([*stopped, *others])):
         return ""
-    return " ".join([f"These stop for a moment: {names}.", *told_of_deleted(plan)])
+    return " ".join([f"These stop for a moment: {names}.", *describe_deleted(plan)])
 
 
 def _summary(result: Plan) -> Iterator[Text]:
@@ -87,7 +87,7 @@ def _summary(result: Plan) -> Iterator[Text]:
     }
     for what, names in restarts.items():
         yield Text(f"{what}: {names or 'none'}", style="yellow" if names else "")
-    yield from (Text(sentence, style="bold") for sentence in told_of_deleted(result))
+    yield from (Text(sentence, style="bold") for sentence in describe_deleted(result))
     if LOUDNESS.get() is not Loudness.VERBOSE and any(map(_difference, result.steps)):
         yield Text("--verbose shows what changes in files", style="dim")
 

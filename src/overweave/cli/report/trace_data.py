@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from overweave.networks.trace.by_alias import Alias
-from overweave.networks.trace.model import Calls, Hop, Trace, Way
+from overweave.networks.trace.model import Calls, Hop, Trace, TracedPath
 from overweave.networks.trace.port import PortCheck
 
 from . import data
@@ -38,7 +38,7 @@ def _calls(calls: Calls) -> Data:
 
 
 @plain.register
-def _path(path: Way) -> Data:
+def _path(path: TracedPath) -> Data:
     return keys(path, "from to address arrives echo hops")
 
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from overweave.networks.trace.by_alias import Alias
 from overweave.networks.trace.port import TCP, PortCheck
-from overweave.overlay.knock_verdicts import MANY, some
-from overweave.overlay.knocks import CLOSED
+from overweave.overlay.syn_probes import CLOSED
+from overweave.overlay.syn_verdicts import MANY, some
 
 
 def alias_lines(alias: Alias) -> Iterator[str]:

@@ -4,13 +4,13 @@ them, and devices are nodes. The path is a line, down on the left and up on the 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from itertools import groupby, pairwise
 from textwrap import wrap
 from xml.sax.saxutils import escape
 
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
-from overweave.networks.trace.model import Hop, Kind, Space, Trace, Way
+from overweave.networks.trace.model import Hop, Kind, Space, Trace, TracedPath
 
 from .svg import escaped, picture
 from .trace_port import alias_lines, port_words
@@ -43,7 +43,7 @@ STYLE = """\
 """
 
 
-@dataclass(frozen=True)
+@frozen
 class Node:
     """A hop and its place: ``x`` and ``y`` are its upper left corner."""
 
@@ -85,7 +85,7 @@ def trace(result: Trace) -> str:
     return picture(STYLE, width, height, [*parts, *_draw_lines(foot, bottom + 2 * PAD + 4)])
 
 
-def _columns(way: Way) -> tuple[list[Hop], list[Hop], Hop | None]:
+def _columns(way: TracedPath) -> tuple[list[Hop], list[Hop], Hop | None]:
     """The hops down on the left, the hops up on the right, and the hops below both columns."""
     first = way.hops[0].space.host
     if any(hop.space.host != first for hop in way.hops):

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from itertools import groupby
 
 from rich.cells import cell_len
 from rich.console import Console, ConsoleOptions, RenderableType
 from rich.text import Text
 
+from overweave.core.frozen import frozen
 from overweave.networks.trace.echo import Echo
-from overweave.networks.trace.model import Calls, Hop, Kind, Space, Trace, Way
-from overweave.overlay.knock_verdicts import is_red
+from overweave.networks.trace.model import Calls, Hop, Kind, Space, Trace, TracedPath
+from overweave.overlay.syn_verdicts import is_red
 
 from .terminal import Hanging
 from .trace_port import alias_lines, port_verdict, port_words
@@ -22,7 +22,7 @@ WIDTH = 80
 LABEL = 9
 
 
-@dataclass(frozen=True)
+@frozen
 class Signs:
     """The characters that the picture is made of."""
 
@@ -40,7 +40,7 @@ FANCY = Signs("✓", "✗", "│", "│", "─", "┌┐└┘", "┼", "→")
 PLAIN = Signs("+", "X", "|", "|", "-", "++++", "+", "->")
 
 
-@dataclass(frozen=True)
+@frozen
 class Report:
     """The picture, what happened to the real packets, and the first broken hop with its remedy. It is in
     ASCII if the terminal supports nothing else."""
@@ -197,7 +197,7 @@ def seen_words(hop: Hop) -> str:
     )
 
 
-def _draw(way: Way, signs: Signs, width: int) -> Iterator[Text]:
+def _draw(way: TracedPath, signs: Signs, width: int) -> Iterator[Text]:
     boxes = [(space, list(hops)) for space, hops in groupby(way.hops, key=lambda hop: hop.space)]
     for number, (space, hops) in enumerate(boxes):
         first, last = number == 0, number == len(boxes) - 1
@@ -240,7 +240,7 @@ def _boxed(content: Text, signs: Signs, inside: int) -> Text:
     return Text.assemble(signs.side, " ", content, " ", signs.side)
 
 
-def _back(way: Way, signs: Signs, width: int) -> Iterator[Text]:
+def _back(way: TracedPath, signs: Signs, width: int) -> Iterator[Text]:
     """The return path in one or two lines: it has the same devices, but other FDB and neighbour entries and
     another route."""
     pieces: list[tuple[str, bool]] = []

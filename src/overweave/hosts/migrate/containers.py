@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from overweave.overlay import anchor
 from overweave.overlay.network import remove_left_over_probes
 from overweave.remote.facts.engine import Engine
-from overweave.remote.facts.swarm.migration import Seat, Wired
+from overweave.remote.facts.swarm.migration import ConnectedContainer, Connection
 from overweave.remote.steps import (
     RemoveContainer,
     RewireContainer,
@@ -59,13 +59,13 @@ def plan_reconnections(site: Site, name: str, *, to_store: bool) -> list[RewireC
     return steps
 
 
-def _has_moved(site: Site, network: str, seat: Seat, *, to_store: bool) -> bool:
+def _has_moved(site: Site, network: str, seat: Connection, *, to_store: bool) -> bool:
     """Whether a container is on the right network. A stopped one may know its network by name only."""
     of_store = site.networks[network].id if network in site.networks else None
     return seat.network == of_store if to_store else seat.network != of_store
 
 
-def _without_address(seat: Seat) -> dict[str, object]:
+def _without_address(seat: Connection) -> dict[str, object]:
     """An engine in a swarm records every address as if it were a fixed one (20.10)."""
     return {key: value for key, value in seat.settings.items() if key != "IPAMConfig"}
 
@@ -92,7 +92,7 @@ def plan_connections(
             yield Stage("containers", (StartContainers(name, "they ran before", tuple(sorted(wave))),))
 
 
-def _has_fixed_address(container: Wired) -> bool:
+def _has_fixed_address(container: ConnectedContainer) -> bool:
     return any(seat.fixed for seat in container.seats.values())
 
 

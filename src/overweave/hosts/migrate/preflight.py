@@ -17,7 +17,7 @@ from overweave.overlay.free_subnets import swarm_pool
 from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.swarm.migration import Overlay, Wired
+from overweave.remote.facts.swarm.migration import ConnectedContainer, Overlay
 from overweave.remote.facts.swarm.records import INGRESS
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
@@ -147,7 +147,7 @@ def _containers(site: Site) -> Iterator[Finding]:
                 )
 
 
-def _by_id(wired: Wired, ids: dict[str, str]) -> str:
+def _by_id(wired: ConnectedContainer, ids: dict[str, str]) -> str:
     whole = [id_ for id_ in ids if len(wired.mode) >= 12 and id_.startswith(wired.mode)]
     return ids[whole[0]] if whole and wired.mode not in ids.values() else ""
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from overweave.backends.cluster_store.preflight import store
 from overweave.core.errors import EngineError, OverweaveError, Refused, refuse
 from overweave.core.findings import Finding, refusals
+from overweave.core.frozen import frozen
 from overweave.core.model import CONSUL, SWARM
 from overweave.core.parallel import each
 from overweave.overlay import changes
@@ -17,7 +18,7 @@ from overweave.overlay.converge import converge
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import gather_details
 from overweave.overlay.preflight.checks import findings
-from overweave.overlay.proof import noted
+from overweave.overlay.proof import proof_record
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
@@ -37,7 +38,7 @@ BETWEEN = ("pairs.", "kernel.", "firewall.", "resources.", "identity.", "travel.
 ROUNDS = 3
 
 
-@dataclass(frozen=True)
+@frozen
 class Migration:
     """``to``: `SWARM` or `CONSUL`. ``turns`` is empty if nothing is left to do."""
 
@@ -78,7 +79,7 @@ def _ask_manager(session: Session, site: Site) -> SwarmFacts | None:
     return None
 
 
-def carry_out(session: Session, migration: Migration, before: Callable[[Turn], None]) -> Matrix | None:
+def apply_migration(session: Session, migration: Migration, before: Callable[[Turn], None]) -> Matrix | None:
     """The last proof; None if there was nothing to do. ``before`` is called with each turn.
 
     Raises `OverweaveError` if a proof fails: the hosts whose turn had not come are unchanged.
@@ -92,7 +93,7 @@ def carry_out(session: Session, migration: Migration, before: Callable[[Turn], N
         nonlocal matrix
         for turn in turns:
             before(turn)
-            apply(turn.plan, changes.world(session))
+            apply(turn.plan, changes.step_context(session))
             if turn.proves:
                 matrix = _proven(session, migration.to, turn)
 
@@ -104,7 +105,7 @@ def carry_out(session: Session, migration: Migration, before: Callable[[Turn], N
 
     converge(whole(), take_turns, plan_again, rounds=ROUNDS)
     if migration.to == CONSUL and migration.turns:
-        noted.forget_proof(_among(session, SWARM, session.fleet.names))
+        proof_record.forget_proof(_among(session, SWARM, session.fleet.names))
     return matrix
 
 
@@ -125,7 +126,7 @@ def make_finish(session: Session) -> Plan:
 
 def finish_migration(session: Session, plan: Plan) -> Matrix:
     """Remove the store, and prove the fleet without it."""
-    apply(plan, changes.world(session))
+    apply(plan, changes.step_context(session))
     return _prove(session, SWARM, session.fleet.names)
 
 

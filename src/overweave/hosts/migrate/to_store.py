@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cached_property
 
 from overweave.backends.cluster_store import drop_in
 from overweave.backends.swarm.nodes import foreign_nodes
 from overweave.backends.swarm.staying import list_contents
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.overlay import boot_unit
 from overweave.overlay.phases import make_plan_of
 from overweave.remote.facts.docker_unit import Unit
@@ -62,7 +63,7 @@ def to_store(site: Site) -> tuple[Turn, ...]:
     return tuple(turn for turn in turns if turn.plan)
 
 
-@dataclass(frozen=True)
+@frozen
 class MoveBack:
     """One host's rollback to the store. ``back``: the hosts that use the store afterwards, with this one."""
 

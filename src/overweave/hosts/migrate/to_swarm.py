@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from functools import cached_property
 
 from overweave.backends.cluster_store import drop_in
 from overweave.backends.cluster_store.teardown import remove_store
 from overweave.core.command import Secret
+from overweave.core.frozen import frozen
 from overweave.core.model import MANAGER_PORT, SPEC_LABEL, spec_digest
 from overweave.core.names import container_name
 from overweave.overlay import anchor, boot_unit
@@ -66,7 +66,7 @@ def to_swarm(site: Site, *, pool: str = "") -> tuple[Turn, ...]:
     return tuple(turn for turn in turns if turn.plan)
 
 
-@dataclass(frozen=True)
+@frozen
 class Move:
     """One host's move to the swarm. ``moved``: the hosts that moved before it."""
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cached_property
 
+from overweave.core.frozen import frozen
 from overweave.core.model import SWARM, Fleet
 from overweave.overlay.addresses import Advertise, addresses
 from overweave.overlay.backend import with_backend
@@ -14,11 +15,11 @@ from overweave.remote.facts.before import MOVE
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.swarm.migration import MoveNote, Moving, Overlay
+from overweave.remote.facts.swarm.migration import MigrationRecord, Moving, Overlay
 from overweave.remote.steps import Plan, RemoveFile, Stage
 
 
-@dataclass(frozen=True)
+@frozen
 class Turn:
     """``host`` is "" for a turn of all hosts. ``stops``: the users' containers that stop meanwhile.
     ``proves``: the hosts whose pairs must be green afterwards, none if there is no pair yet."""
@@ -29,7 +30,7 @@ class Turn:
     proves: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True)
+@frozen
 class Site:
     """The fleet during a migration. ``facts`` describe it with its store; ``state`` is how far each host has
     moved."""
@@ -54,7 +55,7 @@ class Site:
         return any(host.note for host in self.state.values())
 
     @cached_property
-    def records(self) -> Mapping[str, MoveNote]:
+    def records(self) -> Mapping[str, MigrationRecord]:
         """How each host was before the migration, as recorded on it or still to be recorded."""
         return {name: self._record(name) for name in self.fleet.names}
 
@@ -98,14 +99,14 @@ class Site:
         hosts = (name for name in self.fleet.names if self.state[name].note)
         return Stage("migration records", tuple(RemoveFile(name, why, MOVE) for name in hosts))
 
-    def _record(self, name: str) -> MoveNote:
+    def _record(self, name: str) -> MigrationRecord:
         recorded = self.state[name].note
         if recorded is not None:
             return recorded
         known = next((host.note for host in self.state.values() if host.note), None)
         networks = {overlay.name: overlay for host in self.state.values() for overlay in host.networks}
         wanted = with_backend(replace(self.fleet, backend=SWARM), self.facts.hosts)
-        return MoveNote(
+        return MigrationRecord(
             networks=known.networks if known else networks,
             containers=dict(self.state[name].containers),
             drop_in=self.host(name).drop_in,

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from ipaddress import IPv4Address
 
 from overweave.core.declared_networks import MACVLAN, WantedNetwork
+from overweave.core.frozen import frozen
 from overweave.overlay.proof.matrix import Cause, Matrix, Outside
 
 CHECKS = ("icmp", "udp", "connect", "tcp", "mtu")
@@ -14,7 +15,7 @@ CHECKS = ("icmp", "udp", "connect", "tcp", "mtu")
 RULE = "frames-dropped"
 
 
-@dataclass(frozen=True)
+@frozen
 class Target:
     """An address of a host. ``on_link``: it is in the network's subnet. ``shim``: it is the host's shim on
     the network."""

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
 
 from overweave.core.declared_networks import LABEL, Joining, WantedNetwork
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.overlay.backend import backend_of
 from overweave.remote.facts.containers import ContainerFact
@@ -19,7 +19,7 @@ from .connections import LISTED, Connection, is_on
 from .spec import Difference, body, differences, scope_of
 
 
-@dataclass(frozen=True)
+@frozen
 class Drift:
     """A network that differs from the listed one. ``ours``: it was made because an inventory lists it."""
 

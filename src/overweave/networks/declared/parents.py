@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from overweave.core.command import query, query_script
+from overweave.core.frozen import frozen
 from overweave.core.protocols import Reader
 from overweave.remote.facts.kernel import links_made, links_query
 from overweave.remote.facts.parsing import objects, text, whole
@@ -28,7 +29,7 @@ QUERIES = (
 )
 
 
-@dataclass(frozen=True)
+@frozen
 class Parent:
     """``bridge``: the interface is a port of this bridge, "" for none."""
 
@@ -39,7 +40,7 @@ class Parent:
     wireless: bool = False
 
 
-@dataclass(frozen=True)
+@frozen
 class Parents:
     """``lacks`` are the kinds of links that the kernel can't create, with its error. ``machine`` is the kind
     of virtual machine that the host is, "" if none is known."""

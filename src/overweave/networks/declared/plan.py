@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from overweave.core.declared_networks import Joining, WantedNetwork
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.overlay.backend import backend_of
 from overweave.overlay.network import remove_left_over_probes
 from overweave.remote.facts.declared_networks import CONNECTED, note
@@ -22,7 +23,7 @@ from .network_changes import Drift, NetworkChanges
 from .subnets import placed
 
 
-@dataclass(frozen=True)
+@frozen
 class Reconciliation:
     """``refused`` is what prevents the plan. ``waiting`` are listed containers that don't exist yet."""
 

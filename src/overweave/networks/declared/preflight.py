@@ -16,7 +16,7 @@ from overweave.overlay.backend import backend_of
 from overweave.overlay.free_subnets import common, free_bridge_subnet
 from overweave.overlay.preflight import advisories
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.known import Known
+from overweave.remote.facts.known import NeededSubnet
 
 from .parents import Parents
 
@@ -146,7 +146,7 @@ def _addresses_taken(network: WantedNetwork, facts: FleetFacts) -> Iterator[Find
 
 
 def _hidden_peers(
-    network: WantedNetwork, host: str, of_all: Sequence[Known], facts: FleetFacts
+    network: WantedNetwork, host: str, of_all: Sequence[NeededSubnet], facts: FleetFacts
 ) -> Iterator[Finding]:
     """A new bridge would take the packets for routed peers of the host, such as the administrator."""
     host_facts = facts.hosts[host]

@@ -37,7 +37,7 @@ def departing(facts: FleetFacts, answer: HostNetworks, why: str) -> Reconciliati
     return removal(replace(facts, hosts={name: facts.hosts[name]}, fleet=alone), {name: answer}, why=why)
 
 
-def carries_listed(host: HostFacts) -> bool:
+def has_declared_networks(host: HostFacts) -> bool:
     """Whether anything on a host was made because an inventory lists a network."""
     return bool(host.notes.text or host.notes.shims) or any(LABEL in n.labels for n in host.networks)
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 
 from overweave.core.declared_networks import ON_PARENT, WantedNetwork
 from overweave.core.errors import Refused, UsageError, refuse
 from overweave.core.findings import Finding, Severity, refusals
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.core.parallel import each
 from overweave.overlay import changes
@@ -19,8 +20,8 @@ from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.run import prove
 from overweave.overlay.session import Session
+from overweave.remote.apply.fleet_context import Done
 from overweave.remote.apply.run import apply
-from overweave.remote.apply.world import Done
 from overweave.remote.facts.declared_networks import network_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.networks import HostNetworks, gather_networks
@@ -32,7 +33,7 @@ from .preflight import findings
 from .prove_macvlan import prove_wire
 
 
-@dataclass(frozen=True)
+@frozen
 class Observed:
     """Everything that is known of the hosts before a change."""
 
@@ -41,7 +42,7 @@ class Observed:
     parents: Mapping[str, Parents]
 
 
-@dataclass(frozen=True)
+@frozen
 class Outcome:
     """``first`` is the first decision. ``proofs`` are by the names of the networks that were changed."""
 
@@ -118,7 +119,12 @@ def apply_networks(session: Session, *, replaces: bool, before: Callable[[Reconc
         return again.plan
 
     left = "the networks still differ from what is wanted"
-    converge(reconciliation.plan, lambda one: apply(one, changes.world(session), done), plan_again, left=left)
+    converge(
+        reconciliation.plan,
+        lambda one: apply(one, changes.step_context(session), done),
+        plan_again,
+        left=left,
+    )
     return Outcome(reconciliation, done, _proofs(session, reconciliation.plan))
 
 
@@ -138,7 +144,7 @@ def validate(session: Session, network: WantedNetwork, choice: Choice) -> Matrix
         return prove_wire(session, facts, network, choice, mtu=mtu)
 
 
-def of_wire(fleet: Fleet) -> WantedNetwork | None:
+def declared_non_overlay(fleet: Fleet) -> WantedNetwork | None:
     """The listed network that is to be proven, unless it is an overlay."""
     listed = (network for network in fleet.networks or () if network.name == fleet.network.name)
     return next((network for network in listed if not network.everywhere), None)
@@ -163,7 +169,7 @@ def _proofs(session: Session, plan: Plan) -> dict[str, Matrix]:
             with_network = session.with_fleet(fleet)
             facts = gather_facts(with_network)
             with overlay_validate.probing(with_network, facts, new=True):
-                proofs[network.name] = prove(with_network, facts, noting=False)
+                proofs[network.name] = prove(with_network, facts, recording=False)
         else:
             proofs[network.name] = validate(session, network, OVERLAY_ONLY)
     return proofs

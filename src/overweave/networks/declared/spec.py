@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from typing import Any
 
 from overweave.core.declared_networks import DEFAULT_MODES, LABEL, ON_PARENT, Subnet, WantedNetwork
+from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED, MTU_OPTION, VNIS_OPTION, Fleet
 from overweave.core.printable import visible
 from overweave.inventory.yaml_text import typed_text
@@ -26,7 +26,7 @@ OWN_NAME = "shim"
 UNSET = "unset"
 
 
-@dataclass(frozen=True)
+@frozen
 class Difference:
     """An attribute of a network, its value, and the wanted one."""
 

@@ -9,8 +9,8 @@ from ipaddress import ip_address, ip_interface
 from overweave.core.ip import is_ipv6, vxlan_overhead
 from overweave.core.printable import one_line
 from overweave.remote.facts.namespaces import Link
-from overweave.remote.firewall.judge import drops
-from overweave.remote.firewall.remedy import remedy, ruler
+from overweave.remote.firewall.evaluate import drops
+from overweave.remote.firewall.remedy import managed_by, remedy
 from overweave.remote.firewall.rules import Packet
 
 from .ends import End, Switch, down, enter, link_hop, own_space, plain, unplugged
@@ -169,7 +169,7 @@ def dropped(
                 rule = f"`{one_line(drop.rule.text, 200)}`"
             fix = remedy(drop, [packet], own=ip_interface(own), firewall=side.firewall)
             yield Problem(
-                f"{rule} ({ruler(drop)}) drops UDP {number} {'to' if outgoing else 'from'} {other}",
+                f"{rule} ({managed_by(drop)}) drops UDP {number} {'to' if outgoing else 'from'} {other}",
                 f"`{fix}` on {side.host}",
             )
 

@@ -13,7 +13,7 @@ from . import on_host as local
 from .capture import Capture, Sight
 from .echo import Echo
 from .ends import End, Switch, enter, switch
-from .model import Hop, Kind, Network, Problem, Sighting, Space, Trace, Way
+from .model import Hop, Kind, Network, Problem, Sighting, Space, Trace, TracedPath
 
 HOW_LOST = {
     Kind.INTERFACE: "see the firewall inside of the sandbox: `nsenter --net={path} iptables -S`",
@@ -42,7 +42,7 @@ def network_of(source: End, target: End) -> Network:
     return Network(endpoint.network, endpoint.network_id, kinds.pop() if kinds else "bridge")
 
 
-def way(source: End, target: End, network: Network, *, known: Mapping[str, str]) -> Way:
+def trace_path(source: End, target: End, network: Network, *, known: Mapping[str, str]) -> TracedPath:
     """All hops from one container to the other. ``known`` are names of hosts by address."""
     near = switch(source.side, network, source.endpoint)
     far = switch(target.side, network, target.endpoint)
@@ -67,7 +67,7 @@ def way(source: End, target: End, network: Network, *, known: Mapping[str, str])
         local.interface(target, source, first=False),
         local.container(target, first=False),
     ]
-    return Way(source.label, target.label, target.endpoint.address, tuple(narrow(hops)))
+    return TracedPath(source.label, target.label, target.endpoint.address, tuple(narrow(hops)))
 
 
 def _underlay(near: Switch, far: Switch) -> list[Hop]:
@@ -173,7 +173,7 @@ def _with_seen(hop: Hop, capture: Capture) -> Hop:
     return replace(hop, seen=Sighting(len(requests), len(replies), after(requests), after(replies), *first))
 
 
-def _with_loss(path: Way, capture: Capture, port: int, *, reply: bool, size: int) -> Way | None:
+def _with_loss(path: TracedPath, capture: Capture, port: int, *, reply: bool, size: int) -> TracedPath | None:
     """The path with a problem at the first hop that did not see the packet; None if all saw it. ``size``:
     only packets of this length count."""
     last = None

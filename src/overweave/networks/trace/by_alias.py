@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from overweave.core.errors import UsageError
+from overweave.core.frozen import frozen
 from overweave.core.parallel import each
 from overweave.core.printable import one_line
-from overweave.overlay.knock_verdicts import some
-from overweave.overlay.knocks import Request, Spot, send_probes
 from overweave.overlay.session import Session
+from overweave.overlay.syn_probes import Netns, Request, send_probes
+from overweave.overlay.syn_verdicts import some
 from overweave.remote.facts.attachments import Attachment, inspect_aliases, list_attachments
 from overweave.remote.facts.containers import ContainerFact
 
 
-@dataclass(frozen=True)
+@frozen
 class Backend:
     """A running container on a network. ``project`` is that of Compose, "" for none."""
 
@@ -35,7 +36,7 @@ class Backend:
         return f"{self.container} on {self.host} ({self.address}{project})"
 
 
-@dataclass(frozen=True)
+@frozen
 class Alias:
     """``backends`` have the name on a network of the client; the trace follows the first. ``resolved`` are
     the addresses that the client's DNS gives for it, None if it could not be asked."""
@@ -87,7 +88,7 @@ def find_alias(session: Session, client: ContainerFact, word: str, network: str 
     backends = [backend for its in found.values() for backend in its]
     if not backends:
         return None
-    spot = Spot(client.host, client.sandbox)
+    spot = Netns(client.host, client.sandbox)
     response = send_probes(session, {spot: Request((name,))}, {}).by_spot[spot]
     return in_order(Alias(name, tuple(backends), response.names.get(name)), client)
 

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import Clock, Reader
 from overweave.overlay.agent_stages import BYE, READY, StagedReport, reaches
@@ -26,7 +27,7 @@ _SAW = re.compile(
 )
 
 
-@dataclass(frozen=True)
+@frozen
 class Sight:
     """The packet on an interface, whose ``index`` is that of the link in its namespace. ``seconds`` come from
     the host's clock. ``length`` is that of the inner packet in bytes. ``outer`` describes the VXLAN packet
@@ -41,7 +42,7 @@ class Sight:
     outer: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class Capture:
     """``failed`` says why a namespace could not be watched."""
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from overweave.agent.ping import SMALL
 from overweave.core.command import Result, query
+from overweave.core.frozen import frozen
 from overweave.core.parallel import Cancel
 from overweave.core.protocols import Clock, Reader
 from overweave.overlay.agent_stages import BYE, StagedReport, reaches
@@ -32,7 +33,7 @@ UNREACHABLE = {
 """ICMP messages by type and code."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Count:
     """``milliseconds`` is the shortest round trip. ``errno`` names the error if a request could not be
     sent."""
@@ -43,7 +44,7 @@ class Count:
     errno: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class Echo:
     """Echo requests in one direction, and their replies. ``full`` are those of ``size`` bytes, which must not
     be fragmented. ``refusals`` say who refused them and why, ``problem`` why nothing was sent."""

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Interface
 
+from overweave.core.frozen import frozen
 from overweave.remote.facts.containers import ContainerFact, Endpoint
 from overweave.remote.facts.namespaces import FOLDER, Link, Namespace
 
@@ -18,7 +19,7 @@ TUNNELS = frozenset(
 """Kinds of links."""
 
 
-@dataclass(frozen=True)
+@frozen
 class End:
     """A container on the common network, and its host."""
 
@@ -41,7 +42,7 @@ class End:
         return self.sandbox.interface(endpoint.mac, endpoint.address) if self.sandbox else None
 
 
-@dataclass(frozen=True)
+@frozen
 class Switch:
     """The bridge of a network on a host, and the namespace that it is in."""
 

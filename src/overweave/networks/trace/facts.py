@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 
 from overweave.core.command import query, query_file, query_script
+from overweave.core.frozen import frozen
 from overweave.core.model import VXLAN_PORT
 from overweave.core.printable import one_line
 from overweave.core.protocols import Reader
@@ -23,7 +24,7 @@ from overweave.remote.facts.swarm import certificate
 from overweave.remote.facts.tunnel import TunnelFacts
 
 
-@dataclass(frozen=True)
+@frozen
 class RouteTo:
     """The route from a host to an address. ``problem`` is the kernel's error if there is none."""
 
@@ -34,7 +35,7 @@ class RouteTo:
     problem: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class Side:
     """One of the hosts on the path. ``overlay`` is the network's namespace, None without one. ``vtep`` is the
     address that the engine advertises, else the one that ssh uses. ``routes`` are by address; ``listens`` are

@@ -12,7 +12,7 @@ from overweave.remote.facts.containers import ContainerFact, Endpoint
 
 from . import capture, echo
 from . import facts as sides_of
-from .build import after_lookup, network_of, places, size_of, way, with_capture, with_echoes
+from .build import after_lookup, network_of, places, size_of, trace_path, with_capture, with_echoes
 from .capture import Capture
 from .common_network import FOLLOWED, unknown_driver
 from .echo import Echo
@@ -53,7 +53,9 @@ def _paths(session: Session, result: Trace, pair: tuple[End, End], network: Netw
     known |= {end.side.vtep: end.side.host for end in pair if end.side.vtep}
     first, second = pair
     return replace(
-        result, there=way(first, second, network, known=known), back=way(second, first, network, known=known)
+        result,
+        there=trace_path(first, second, network, known=known),
+        back=trace_path(second, first, network, known=known),
     )
 
 

@@ -12,12 +12,12 @@ from overweave.overlay.doctor.lower_layers import HANGS, dead_paths, outages
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.layers import cause_of
 from overweave.overlay.session import Session
-from overweave.overlay.tunnel.interface import settle_tunnel
+from overweave.overlay.tunnel.interface import resolve_tunnel
 from overweave.overlay.tunnel.relays import relays_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import gather_host
 
-from .model import Kind, Trace, Way
+from .model import Kind, Trace, TracedPath
 
 ENTRIES = (Kind.NEIGHBOUR, Kind.FORWARDING)
 """Engines remove these for a host that is cut off. To write them by hand would not help."""
@@ -31,7 +31,11 @@ def with_cause(session: Session, trace: Trace) -> Trace:
     # A copy: a host that is left out from here on has still taken part in the trace.
     session = replace(session)
     try:
-        facts = _without_engines(session) if trace.uses_store else session.look(lambda: gather_facts(session))
+        facts = (
+            _without_engines(session)
+            if trace.uses_store
+            else session.read_only(lambda: gather_facts(session))
+        )
     except (Refused, UsageError):
         # A trace also works on hosts that don't make one fleet.
         return trace
@@ -54,10 +58,10 @@ def _without_engines(session: Session) -> FleetFacts:
     """An engine that is cut off from its store hangs, and its unit has all that the checks need."""
     names = session.fleet.names
     hosts = each(names, lambda name: gather_host(session.hosts[name], HANGS), cancel=session.cancel).all()
-    return session.remember(FleetFacts(settle_tunnel(with_backend(session.fleet, hosts), hosts), hosts))
+    return session.remember(FleetFacts(resolve_tunnel(with_backend(session.fleet, hosts), hosts), hosts))
 
 
-def _with_remedy(path: Way, fix: str) -> Way:
+def _with_remedy(path: TracedPath, fix: str) -> TracedPath:
     hops = (
         replace(hop, problems=tuple(replace(problem, fix=fix) for problem in hop.problems))
         if hop.kind in ENTRIES

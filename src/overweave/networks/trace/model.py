@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import StrEnum
 
 from overweave.core.findings import Finding
+from overweave.core.frozen import frozen
 from overweave.overlay.proof.matrix import Verdict
 
 from .by_alias import Alias
@@ -33,7 +34,7 @@ class Kind(StrEnum):
         return {Kind.NEIGHBOUR: "neighbour entry", Kind.FORWARDING: "FDB entry"}.get(self, self.value)
 
 
-@dataclass(frozen=True)
+@frozen
 class Network:
     """The network that two containers share."""
 
@@ -42,7 +43,7 @@ class Network:
     driver: str
 
 
-@dataclass(frozen=True)
+@frozen
 class Space:
     """A network namespace. ``name`` is for people. ``path`` leads to it on the host, "" for the host's own.
     ``inode`` identifies it, 0 if it is not known."""
@@ -53,7 +54,7 @@ class Space:
     inode: int
 
 
-@dataclass(frozen=True)
+@frozen
 class Problem:
     """What is wrong, and the command or the change that repairs it."""
 
@@ -61,7 +62,7 @@ class Problem:
     fix: str
 
 
-@dataclass(frozen=True)
+@frozen
 class Sighting:
     """What a capture saw at a hop: the numbers of requests and replies, and how many milliseconds after the
     first request on this host they came. ``outer`` are the addresses and the VNI around them."""
@@ -75,7 +76,7 @@ class Sighting:
     outer: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class Hop:
     """``what`` explains in a few words what such a hop does. ``shows`` are its addresses and its state.
 
@@ -112,8 +113,8 @@ class Hop:
         return replace(self, problems=(*self.problems, problem))
 
 
-@dataclass(frozen=True)
-class Way:
+@frozen
+class TracedPath:
     """From ``source`` to ``target``, containers as ``NAME on HOST``; ``echo`` is None where none was sent."""
 
     source: str
@@ -132,7 +133,7 @@ class Way:
         return self.echo is not None and self.echo.whole
 
 
-@dataclass(frozen=True)
+@frozen
 class Stopped:
     """Why there is no path, the remedy, and the networks of both containers."""
 
@@ -141,7 +142,7 @@ class Stopped:
     networks: tuple[tuple[str, str], ...] = ()
 
 
-@dataclass(frozen=True)
+@frozen
 class Calls:
     """TCP calls from the client to a service. Its tasks saw them come from the addresses ``seen_as``."""
 
@@ -151,7 +152,7 @@ class Calls:
     seen_as: tuple[str, ...]
 
 
-@dataclass(frozen=True)
+@frozen
 class Trace:
     """The paths ``there`` and ``back``. If there is none, they are None, and ``stopped`` says why. ``notes``
     are no faults. ``captured``: the packets on the forward path were watched. ``calls``: only to a service.
@@ -162,8 +163,8 @@ class Trace:
     target: str
     network: str = ""
     driver: str = ""
-    there: Way | None = None
-    back: Way | None = None
+    there: TracedPath | None = None
+    back: TracedPath | None = None
     stopped: Stopped | None = None
     notes: tuple[str, ...] = ()
     captured: bool = False
@@ -174,7 +175,7 @@ class Trace:
     uses_store: bool = False
 
     @property
-    def ways(self) -> Iterator[Way]:
+    def ways(self) -> Iterator[TracedPath]:
         yield from (path for path in (self.there, self.back) if path is not None)
 
     @property

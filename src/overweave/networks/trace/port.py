@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import re
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from overweave.core.command import query_script
 from overweave.core.errors import UsageError
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.overlay.agent_stages import BYE, READY, StagedReport, reaches
-from overweave.overlay.knocks import CLOSED, OPEN, Request, Spot, send_probes
 from overweave.overlay.session import Session
+from overweave.overlay.syn_probes import CLOSED, OPEN, Netns, Request, send_probes
 from overweave.remote.agent import Program
 from overweave.remote.facts.containers import ContainerFact
 from overweave.remote.facts.parsing import number
@@ -24,7 +25,7 @@ SECONDS = 10
 _SOCKETS = 'nsenter --net="$1" ss -ln "--$2" | head -n 1000'
 
 
-@dataclass(frozen=True)
+@frozen
 class Port:
     number: int
     protocol: str = TCP
@@ -33,7 +34,7 @@ class Port:
         return f"{self.protocol.upper()} {self.number}"
 
 
-@dataclass(frozen=True)
+@frozen
 class PortCheck:
     """A probe of ``port`` at ``address``.
 
@@ -85,7 +86,7 @@ def check_port(
     session.progress("", f"trying {port}")
     (sockets,) = session.hosts[target.host].ask(query_script(_SOCKETS, target.sandbox, port.protocol))
     check = with_sockets(PortCheck(port, far.address), sockets.stdout)
-    here, there = Spot(source.host, source.sandbox), Spot(target.host, target.sandbox)
+    here, there = Netns(source.host, source.sandbox), Netns(target.host, target.sandbox)
     if port.protocol == UDP:
         return send_datagrams(session, check, here, there, own.address)
     done = send_probes(session, {here: Request(probes={(far.address, port.number): 1})}, {there: target.name})
@@ -108,8 +109,8 @@ def with_sockets(check: PortCheck, table: str) -> PortCheck:
     return replace(check, bound=bound, other_ports=tuple(sorted(ports)))
 
 
-def send_datagrams(session: Session, check: PortCheck, here: Spot, there: Spot, source: str) -> PortCheck:
-    def start(spot: Spot, role: str, peer: str) -> closing[Program[StagedReport]]:
+def send_datagrams(session: Session, check: PortCheck, here: Netns, there: Netns, source: str) -> PortCheck:
+    def start(spot: Netns, role: str, peer: str) -> closing[Program[StagedReport]]:
         host, arguments = session.hosts[spot.host], (role, peer, check.port.number)
         return closing(
             Program(

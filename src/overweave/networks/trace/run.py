@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from overweave.core.errors import EngineError, UsageError
 from overweave.core.parallel import each
-from overweave.overlay.knock_verdicts import some
 from overweave.overlay.session import Session
+from overweave.overlay.syn_verdicts import some
 from overweave.remote.facts import containers
 from overweave.remote.facts.containers import ContainerFact, Listed
 

@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
-from overweave.overlay.knock_verdicts import judge_name, some
+from overweave.core.frozen import frozen
+from overweave.overlay.syn_verdicts import judge_name, some
 from overweave.remote.facts.containers import ContainerFact
 from overweave.remote.facts.swarm.balancer import GET_IPVS, Balancer, path_of
 from overweave.remote.facts.swarm.services import Service
 
 from . import on_host
 from .ends import End, enter, plain, sandbox_space, switch
-from .model import Hop, Kind, Network, Problem, Way
+from .model import Hop, Kind, Network, Problem, TracedPath
 
 BALANCER = "the balancer"
 
 
-@dataclass(frozen=True)
+@frozen
 class BalancerSandbox(ContainerFact):
     """It is plugged into the overlay like a container, and has no process."""
 
@@ -79,8 +80,8 @@ def _problems(at: End, service: Service, table: Balancer | None) -> Iterator[Pro
 
 
 def from_client(
-    client: End, at: End, virtual: Hop, network: Network, there: Way, back: Way
-) -> tuple[Way, Way]:
+    client: End, at: End, virtual: Hop, network: Network, there: TracedPath, back: TracedPath
+) -> tuple[TracedPath, TracedPath]:
     """The paths between the balancer and a task, extended to the client. The balancer is on its host."""
     bridge = switch(client.side, network, client.endpoint)
     between = (

@@ -7,10 +7,10 @@ from dataclasses import replace
 
 from overweave.core.errors import Refused, UsageError
 from overweave.core.parallel import each
-from overweave.overlay.knock_verdicts import judge_probes, some
-from overweave.overlay.knocks import Request, Spot, SynProbe, send_probes
 from overweave.overlay.service_tasks import Placed, find_tasks
 from overweave.overlay.session import Session
+from overweave.overlay.syn_probes import Netns, Request, SynProbe, send_probes
+from overweave.overlay.syn_verdicts import judge_probes, some
 from overweave.remote.facts.containers import ContainerFact, Endpoint
 from overweave.remote.facts.parsing import ipv4, reading_answer, text
 from overweave.remote.facts.question import ask_all
@@ -129,7 +129,7 @@ def _call(
     session: Session, client: ContainerFact, placed: Placed, network: str, port: Port | None
 ) -> tuple[frozenset[str], list[SynProbe], Calls]:
     """What the service's name resolves to, and what became of calls to it."""
-    service, spot = placed.service, Spot(client.host, client.sandbox)
+    service, spot = placed.service, Netns(client.host, client.sandbox)
     name, tasks, virtual = service.name_on(network), service.on(network), service.virtual.get(network)
     times = {virtual: TURNS * len(tasks)} if virtual else dict.fromkeys(tasks, 1)
     number = port.number if port else placed.port

@@ -4,12 +4,12 @@ the overlay."""
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from ipaddress import IPv4Address
 from typing import Any
 
 from overweave.core.command import query_script
 from overweave.core.errors import OverweaveError, Refused
+from overweave.core.frozen import frozen
 from overweave.core.ip import vxlan_overhead
 from overweave.core.model import Fleet
 from overweave.core.protocols import Reader
@@ -26,7 +26,7 @@ from .limits import features
 FEATURES = 'command -v ethtool >/dev/null && ethtool -k "$1"'
 
 
-@dataclass(frozen=True)
+@frozen
 class End:
     """``outer`` is the host's address on the underlay, ``inner`` the container's on the overlay. ``pid`` is a
     process in the container's network."""

@@ -5,10 +5,11 @@ from __future__ import annotations
 import math
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from itertools import accumulate
 from statistics import median_low
 
+from overweave.core.frozen import frozen
 from overweave.core.model import VXLAN_OVERHEAD
 
 from .schedule import Pair
@@ -22,7 +23,7 @@ RATES = (ONE, MANY, REQUESTS)
 KERNEL, USER_SPACE = "kernel", "user space"
 
 
-@dataclass(frozen=True)
+@frozen
 class Busy:
     """How busy the processors of a host were, from 0 to 1: all ``cores`` together, and the busiest one. Other
     work of the host counts, too."""
@@ -32,7 +33,7 @@ class Busy:
     cores: int
 
 
-@dataclass(frozen=True)
+@frozen
 class Flow:
     """A stream as it was received. ``busy`` shows the processors of both hosts meanwhile."""
 
@@ -40,7 +41,7 @@ class Flow:
     busy: Mapping[str, Busy] = field(default_factory=dict)
 
 
-@dataclass(frozen=True)
+@frozen
 class Trips:
     """Round trips, one after the other, for ``seconds``. ``p50``, ``p90``, ``p99`` and ``longest`` are in
     milliseconds. ``lost`` counts requests without an answer."""
@@ -58,7 +59,7 @@ class Trips:
         return self.count / self.seconds
 
 
-@dataclass(frozen=True)
+@frozen
 class Plane:
     """``missing`` says why a measure has no result."""
 
@@ -78,7 +79,7 @@ class Plane:
         return float(getattr(round_trips, part)) if part else round_trips.per_second
 
 
-@dataclass(frozen=True)
+@frozen
 class Measured:
     """A pair of hosts: ``source`` sends."""
 
@@ -92,7 +93,7 @@ class Measured:
         return over / under if over is not None and under else None
 
 
-@dataclass(frozen=True)
+@frozen
 class Device:
     """The interface by which a host's packets leave. ``inner_mtu`` is that of a container. ``features`` come
     from ``ethtool -k``, None without it. ``tunnel`` says where WireGuard runs, "" without a tunnel.
@@ -106,7 +107,7 @@ class Device:
     overhead: int = VXLAN_OVERHEAD
 
 
-@dataclass(frozen=True)
+@frozen
 class Limit:
     """Something that keeps the overlay from being faster. ``kind`` is tunnel, mtu, cpu, offload or unknown;
     or advice, for what to do about it."""
@@ -116,7 +117,7 @@ class Limit:
     hosts: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True)
+@frozen
 class Benchmark:
     """``seconds`` and ``streams`` are those of each measurement. ``took`` is the whole time in seconds.
     ``left_out`` are pairs that were skipped on purpose."""

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from overweave.agent.bench_traffic import STREAM
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import Clock, Progress, Reader
 from overweave.remote.agent import NO_PYTHON, Program
@@ -46,7 +47,7 @@ OUTPUT_BYTES = 32 << 20
 """The most that is read from one host: a round of one pair takes a few thousand."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Wanted:
     """``seconds`` is how long each measurement takes. ``port`` is for the underlay, 0 for any free one."""
 

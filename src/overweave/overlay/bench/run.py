@@ -8,7 +8,7 @@ from dataclasses import replace
 from overweave.core.errors import CommandFailed, FleetError, UsageError, refuse
 from overweave.core.parallel import each
 from overweave.overlay.addresses import addresses, underlay_addresses
-from overweave.overlay.changes import world
+from overweave.overlay.changes import step_context
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
@@ -73,7 +73,7 @@ class Bench:
         if kept := trial.kept:
             keep = Stage(kind, tuple(step for step in steps if step.host in kept), guarded=True)
             prove = Stage("proof", (ProvePairs("", "speed is of no use with broken packets", kept),))
-            apply(make_plan(keep, prove), world(self._session))
+            apply(make_plan(keep, prove), step_context(self._session))
             self._ends = self._find_ends()
         return trial
 
@@ -96,7 +96,7 @@ class Bench:
                 overlay_rates(session.hosts, self._ends, rounds, self._wanted, session.clock, session.cancel)
             )
 
-        measuring = replace(world(session), prove=take_turn, progress=lambda host, what: None)
+        measuring = replace(step_context(session), prove=take_turn, progress=lambda host, what: None)
         apply(make_plan(*_turn_stages(kind, steps)), measuring)
         return turns
 

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from overweave.core.render import render
-from overweave.overlay.preflight.kernel import PASSING_ON, RISKY
+from overweave.overlay.preflight.kernel import RISKY, STACKED_DRIVERS
 from overweave.remote.facts.tuning import FILES, GRO, OFFLOADS, QUEUE, UNITS, LinkSettings
 from overweave.remote.steps import RemoveUnit, TuneLink
 
@@ -74,7 +74,7 @@ def removal(host: str, kind: str, why: str) -> RemoveUnit:
 
 def _off_on_purpose(link: LinkSettings) -> bool:
     """Preflight advises it for some NICs, and a bond or a VLAN may be on top of one."""
-    return link.driver in (*RISKY, *PASSING_ON) and any(name in (link.off or ()) for name in CHECKSUMS)
+    return link.driver in (*RISKY, *STACKED_DRIVERS) and any(name in (link.off or ()) for name in CHECKSUMS)
 
 
 def _commands(link: LinkSettings) -> Iterator[tuple[str, str, str]]:

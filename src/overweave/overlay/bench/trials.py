@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
 from statistics import median
+
+from overweave.core.frozen import frozen
 
 from .figures import OVERLAY, RATES, Measured
 from .schedule import Pair
@@ -15,7 +16,7 @@ GAIN, LOSS = 1.1, 0.95
 """Ratios of medians that matter."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Comparison:
     """One of `RATES` in one direction, at each turn. A measurement that failed is 0."""
 
@@ -40,7 +41,7 @@ class Comparison:
         return not all(self.on) or (self.ratio <= LOSS and sum(worse) >= 0.9 * len(worse))
 
 
-@dataclass(frozen=True)
+@frozen
 class Trial:
     """``commands`` were tried, by host. ``error`` is what a host printed that refused its command."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from overweave.core.parallel import each
-from overweave.overlay.changes import world
+from overweave.overlay.changes import step_context
 from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.tuning import tuned
@@ -24,4 +24,4 @@ def make_untuning(session: Session, hosts: Sequence[str]) -> Plan:
 
 def untune(session: Session, plan: Plan) -> None:
     if plan:
-        apply(plan, world(session))
+        apply(plan, step_context(session))

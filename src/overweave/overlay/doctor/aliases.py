@@ -12,8 +12,8 @@ from overweave.core.findings import warning
 from overweave.core.grouping import grouped
 from overweave.core.parallel import each
 from overweave.core.printable import one_line
-from overweave.overlay.knock_verdicts import some
 from overweave.overlay.session import Session
+from overweave.overlay.syn_verdicts import some
 from overweave.remote.facts.attachments import Attachment, inspect_aliases
 from overweave.remote.facts.live import Live
 

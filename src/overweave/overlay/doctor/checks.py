@@ -9,7 +9,7 @@ from overweave.overlay.backend_checks import merged
 from overweave.overlay.layers import rank
 from overweave.remote.facts.live import Live
 
-from . import aliases, containers, endpoints, engines, forwarding, leftovers, standing, tunnel
+from . import aliases, containers, endpoints, engines, forwarding, from_preflight, leftovers, tunnel
 from .fault import Fault
 from .places import Places, find
 
@@ -30,7 +30,7 @@ CHECKS: tuple[Check, ...] = (
     leftovers.devices,
     leftovers.namespaces,
     engines.booting,
-    standing.preflight_findings,
+    from_preflight.preflight_findings,
     engines.journals,
 )
 OF_A_TUNNEL: tuple[Check, ...] = (tunnel.interfaces, tunnel.routes, tunnel.peers)

@@ -39,7 +39,7 @@ def running(live: Live, places: Places) -> Iterator[Fault]:
             )
             finding = error("engines.running", seen, fix=fix, host=host)
             yield Fault(hanging(finding, live.fleet.control_plane) if engine.hangs else finding)
-        elif host not in live.carrying and live.facts.swarm is None and not engine.swarm:
+        elif host not in live.participating and live.facts.swarm is None and not engine.swarm:
             seen = f"the running engine {backend_of(live.fleet).checks.not_joined}"
             yield Fault(error("engines.store", seen, fix=DEPLOY, host=host))
 
@@ -70,7 +70,7 @@ def threads(live: Live, places: Places) -> Iterator[Fault]:
 def booting(live: Live, places: Places) -> Iterator[Fault]:
     """Without the unit that finishes a boot, an engine may come back alone, or without its containers."""
     for host, host_facts in live.facts.hosts.items():
-        if host not in live.carrying or not backend_of(live.fleet).checks.needs_boot_unit(host_facts):
+        if host not in live.participating or not backend_of(live.fleet).checks.needs_boot_unit(host_facts):
             continue
         if host_facts.boot.failed:
             seen, fix = f"{UNIT} gave up", f"`journalctl -u {UNIT}` says what did not come back"

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from overweave.core.findings import Finding, Severity
+from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
 from overweave.overlay import layers
 from overweave.remote.steps import Step
@@ -15,7 +16,7 @@ MOMENT = 2.0
 less."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Fault:
     """``remedies`` is empty if a fix needs more knowledge than the checks have.
 
@@ -43,7 +44,7 @@ def folded(faults: Iterable[Fault], relays: layers.Relays = layers.NO_RELAYS) ->
     )
 
 
-@dataclass(frozen=True)
+@frozen
 class Checkup:
     """What was found on ``hosts``, the most severe first, and how many ``seconds`` it took."""
 

@@ -27,7 +27,7 @@ from overweave.remote.facts.live import Live
 from overweave.remote.facts.namespaces import FOLDER, Link, Namespace, newest
 from overweave.remote.facts.store.records import Network
 from overweave.remote.gossip.islands import unseen
-from overweave.remote.steps import MendRows, Row
+from overweave.remote.steps import FdbRepair, RepairFdb
 
 from .fault import Fault
 from .places import Place, Places
@@ -76,7 +76,7 @@ def devices(live: Live, places: Places) -> Iterator[Fault]:
                     yield Fault(error("vxlan.down", seen, matters=DOWN, fix=fix, host=host))
 
 
-def lacking(live: Live, places: Places, without: Mapping[str, Iterable[str]]) -> list[MendRows]:
+def lacking(live: Live, places: Places, without: Mapping[str, Iterable[str]]) -> list[RepairFdb]:
     """Entries that hosts lack because their engine did not see the other host while its containers joined."""
     steps = []
     networks = [(n, _by_subnet(n, places)) for n in live.networks.values()]
@@ -86,13 +86,13 @@ def lacking(live: Live, places: Places, without: Mapping[str, Iterable[str]]) ->
                 macs = {entry.address: entry.mac for entry in space.neighbours if entry.mac}
                 vteps = {entry.mac: entry.vtep for entry in space.forwarding if entry.vtep}
                 write = tuple(
-                    Row(p.attachment.address, p.attachment.mac, p.vtep)
+                    FdbRepair(p.attachment.address, p.attachment.mac, p.vtep)
                     for p in by_subnet[subnet]
                     if p.host in others and vteps.get(macs.get(p.attachment.address, "")) != p.vtep
                 )
                 if write:
                     why = "its engine did not see them join"
-                    steps.append(MendRows(host, why, network.name, space.name, device.name, write))
+                    steps.append(RepairFdb(host, why, network.name, space.name, device.name, write))
     return steps
 
 
@@ -174,7 +174,7 @@ class _NamespaceEntries:
         places = [
             p for p in self._places if p.host not in others and p.attachment.address not in self._neighbours
         ]
-        write = tuple(Row(p.attachment.address, p.attachment.mac, p.vtep) for p in places)
+        write = tuple(FdbRepair(p.attachment.address, p.attachment.mac, p.vtep) for p in places)
         if write:
             which = f"{places[0].attachment.container} on {places[0].host} ({write[0].address})"
             more = f" and {len(write) - 1} more" if len(write) > 1 else ""
@@ -184,7 +184,7 @@ class _NamespaceEntries:
     def _of_remote(self, place: Place) -> Iterable[Fault]:
         attachment = place.attachment
         what = f"{attachment.container} on {place.host} ({attachment.address} on {self._network})"
-        write = (Row(attachment.address, attachment.mac, place.vtep),)
+        write = (FdbRepair(attachment.address, attachment.mac, place.vtep),)
         neighbour, leads = self._neighbours.get(attachment.address), self._forwarding.get(attachment.mac, {})
         wrong = tuple((attachment.mac, vtep) for vtep in leads if vtep != place.vtep)
         if neighbour is not None and neighbour.mac != attachment.mac:
@@ -244,12 +244,12 @@ class _NamespaceEntries:
         seen: str,
         matters: str,
         *others: str,
-        write: tuple[Row, ...] = (),
+        write: tuple[FdbRepair, ...] = (),
         drop_neighbours: tuple[str, ...] = (),
         drop_forwarding: tuple[tuple[str, str], ...] = (),
     ) -> Fault:
         where = self._network, self._space, self._device
-        step = MendRows(self._host, seen, *where, write, drop_neighbours, drop_forwarding)
+        step = RepairFdb(self._host, seen, *where, write, drop_neighbours, drop_forwarding)
         make = note if check == "rows.neighbour" else error
         fix = "`fab repair` rewrites it" if write else "`fab repair` deletes it"
         return Fault(make(check, seen, matters=matters, fix=fix, host=self._host).about(others), (step,))

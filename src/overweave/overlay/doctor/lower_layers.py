@@ -27,8 +27,8 @@ from overweave.remote.facts.host import gather_host
 from overweave.remote.facts.live import Live
 
 from .checks import OF_A_TUNNEL
+from .from_preflight import preflight_findings
 from .places import find
-from .standing import preflight_findings
 
 HANGS = Engine(False, "", False, "the engine hangs", (), frozenset(), frozenset(), (), hangs=True)
 

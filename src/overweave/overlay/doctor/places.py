@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 
+from overweave.core.frozen import frozen
 from overweave.remote.facts.attachments import Attachment
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.store.records import Endpoint, Records
@@ -14,7 +14,7 @@ NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 """Names that an engine allows for a container. A record of the store may hold anything."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Place:
     """A running container on an overlay. ``vtep`` is the address that its host advertises."""
 
@@ -27,7 +27,7 @@ class Place:
         return self.attachment.network, self.attachment.address
 
 
-@dataclass(frozen=True)
+@frozen
 class Places:
     """``live`` are the running containers, by endpoint. ``stale`` are endpoints that no engine has any more;
     ``unseen`` those of engines that could not be asked, by the engine's address; ``starting`` those that an

@@ -13,21 +13,21 @@ from overweave.overlay.backend import backend_of
 from overweave.remote.facts.before import REJOIN
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import (
+    AnnounceLeft,
     AwaitLeader,
     DisconnectEndpoint,
     HoldAddresses,
     InstallTunnel,
     JoinGossip,
-    MendRows,
     PassGate,
     Plan,
     RejoinNetwork,
     RemoveFile,
     RemoveVxlan,
+    RepairFdb,
     RestartEngine,
     Stage,
     Step,
-    TellLeft,
     UnlockSwarm,
     make_plan,
 )
@@ -61,13 +61,13 @@ def plan_repair(
     if tunnels := _of_kind(steps, InstallTunnel, lambda s: s.host):
         # Without its tunnel, all else on a host looks broken, and may be sound.
         return make_plan(Stage("tunnels", tunnels))
-    entries = _by_namespace(_of_kind(steps, MendRows, lambda s: s))
+    entries = _by_namespace(_of_kind(steps, RepairFdb, lambda s: s))
     disconnects = _of_kind(steps, DisconnectEndpoint, lambda s: s.endpoint)
     return make_plan(
         Stage("locked managers", _of_kind(steps, UnlockSwarm, lambda s: s.host)),
         Stage("gossip", _of_kind(steps, JoinGossip, lambda s: "all")),
         Stage("addresses", _of_kind(steps, HoldAddresses, lambda s: s.key)),
-        Stage("rows", (*_of_kind(steps, TellLeft, lambda s: s), *entries)),
+        Stage("rows", (*_of_kind(steps, AnnounceLeft, lambda s: s), *entries)),
         Stage("stale endpoints", disconnects),
         Stage("addresses that stay", _reserved_again(live, disconnects)),
         Stage("left devices", _of_kind(steps, RemoveVxlan, lambda s: (s.host, s.namespace, s.device))),
@@ -109,7 +109,7 @@ def _of_kind(steps: Iterable[Step], kind: type[S], same: Callable[[S], Hashable]
     return tuple(group[0] for group in grouped((same(s), s) for s in steps if isinstance(s, kind)).values())
 
 
-def _by_namespace(steps: Iterable[MendRows]) -> Iterator[MendRows]:
+def _by_namespace(steps: Iterable[RepairFdb]) -> Iterator[RepairFdb]:
     """One step for each namespace and device: it fixes all of their entries in one or two round trips."""
     for group in grouped(((step.host, step.namespace, step.device), step) for step in steps).values():
         several = f"{len(group)} wrong or missing entries, such as " if len(group) > 1 else ""
@@ -143,7 +143,7 @@ def _restarts(live: Live, steps: Sequence[RestartEngine]) -> list[Stage]:
     restarts with its engine."""
     # Engines that have not restarted yet may be missing from the gossip.
     fleet = live.fleet
-    gossiping = [name for name in live.carrying if name in live.vteps and name in live.facts.views]
+    gossiping = [name for name in live.participating if name in live.vteps and name in live.facts.views]
     stages = []
     for step in sorted(steps, key=lambda s: s.host in fleet.servers):
         of_store = step.host in fleet.servers

@@ -7,15 +7,25 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 
 from overweave.core.errors import Interrupted, OverweaveError, UsageError
+from overweave.core.frozen import frozen
 from overweave.overlay.backend import backend_of
 from overweave.overlay.converge import NotConverged, converge
 from overweave.overlay.gather import await_engines
 from overweave.overlay.proof.again import SWARM_SETTLE_SECONDS
 from overweave.overlay.session import Session
+from overweave.remote.apply.fleet_context import Done, StepContext
 from overweave.remote.apply.run import apply
-from overweave.remote.apply.world import Done, World
 from overweave.remote.facts.live import Live
-from overweave.remote.steps import InstallTunnel, JoinGossip, MendRows, Plan, Stage, Step, TellLeft, make_plan
+from overweave.remote.steps import (
+    AnnounceLeft,
+    InstallTunnel,
+    JoinGossip,
+    Plan,
+    RepairFdb,
+    Stage,
+    Step,
+    make_plan,
+)
 
 from .examine import examine
 from .fault import Checkup
@@ -32,7 +42,7 @@ Ask = Callable[[Plan], bool]
 """Whether somebody had to answer. Raises `UsageError` for a no."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Repair:
     """What was wrong ``before`` and ``after``, and what was done in between: ``plan`` has the stages of all
     rounds. ``refused``: somebody said no to the rest, or nobody could be asked. ``failed``: any other error
@@ -46,7 +56,7 @@ class Repair:
     failed: OverweaveError | None = None
 
 
-def repair_entries(session: Session, world: World) -> Plan:
+def repair_entries(session: Session, world: StepContext) -> Plan:
     """Fix only the gossip and the FDB and neighbour entries, which is harmless. Returns what was done."""
     checkup, live = examine(session)
     plan = plan_repair(live, checkup.faults)
@@ -57,7 +67,7 @@ def repair_entries(session: Session, world: World) -> Plan:
 
 
 def _writes_entries(stage: Stage) -> bool:
-    return all(isinstance(step, JoinGossip | MendRows | TellLeft) for step in stage.steps)
+    return all(isinstance(step, JoinGossip | RepairFdb | AnnounceLeft) for step in stage.steps)
 
 
 def next_plan(
@@ -70,7 +80,7 @@ def next_plan(
 
 def repair(
     session: Session,
-    world: World,
+    world: StepContext,
     show: Show,
     ask: Ask,
     gone: Callable[[Checkup], Collection[str]] = lambda checkup: (),

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
 from functools import cache
 
 from overweave.core.engine_versions import version
 from overweave.core.findings import Finding, Severity
+from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED, VXLAN_PORT
 from overweave.core.render import script
 from overweave.overlay.addresses import vxlan_port
@@ -22,7 +22,7 @@ UPGRADE = "upgrade"
 LATEST = (sys.maxsize,)
 
 
-@dataclass(frozen=True)
+@frozen
 class Advisory:
     """``versions`` are ranges: the first that has it, and the first without. It does harm only ``where`` all
     of some conditions hold: `CONDITIONS`, or the backend's. ``seen`` continues "Docker 1.2.3 …"."""

@@ -43,7 +43,7 @@ CHECKS: tuple[Check, ...] = (
     tunnel.range_,
     tunnel.port,
     tunnel.endpoints,
-    tunnel.ways,
+    tunnel.reachability,
     tunnel_move.whole_fleet,
     tunnel_move.hosts,
     tunnel_move.split_packets,

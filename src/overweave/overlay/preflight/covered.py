@@ -10,7 +10,7 @@ from overweave.core.ip import ipv4_networks
 from overweave.overlay.free_subnets import FIRST_OF_POOL, common, free_bridge_subnet, free_swarm_pool, known
 from overweave.overlay.gateway_bridge import command, hosts_that_need_bridge
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.known import Known
+from overweave.remote.facts.known import NeededSubnet
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 EXAMPLE = IPv4Network("10.255.252.0/22")
@@ -31,12 +31,12 @@ def gateway_bridges(facts: FleetFacts) -> Iterator[Finding]:
         )
 
 
-def covered_by_pools(facts: FleetFacts) -> list[tuple[IPv4Network, Known]]:
+def covered_by_pools(facts: FleetFacts) -> list[tuple[IPv4Network, NeededSubnet]]:
     """The pools of an existing swarm that cover something that a host reaches, each with that."""
     return covered_by(facts, ipv4_networks(facts.swarm.cluster.pools)) if facts.swarm else []
 
 
-def covered_by(facts: FleetFacts, subnets: Iterable[IPv4Network]) -> list[tuple[IPv4Network, Known]]:
+def covered_by(facts: FleetFacts, subnets: Iterable[IPv4Network]) -> list[tuple[IPv4Network, NeededSubnet]]:
     """Those of ``subnets`` that cover something that a host reaches, each with that."""
     return list(_covered(subnets, _widest(facts)))
 
@@ -106,14 +106,14 @@ def _other_ingress(facts: FleetFacts, name: str) -> str:
     )
 
 
-def _widest(facts: FleetFacts) -> list[Known]:
+def _widest(facts: FleetFacts) -> list[NeededSubnet]:
     """Whole networks first: they say more than a single address in them."""
     return sorted(known(facts), key=lambda k: k.subnet.prefixlen)
 
 
 def _covered(
-    subnets: Iterable[IPv4Network], known_subnets: Iterable[Known]
-) -> Iterator[tuple[IPv4Network, Known]]:
+    subnets: Iterable[IPv4Network], known_subnets: Iterable[NeededSubnet]
+) -> Iterator[tuple[IPv4Network, NeededSubnet]]:
     """Each subnet that covers something, with the first thing that it covers."""
     for subnet in subnets:
         if covered := next((k for k in known_subnets if not k.wide and k.subnet.overlaps(subnet)), None):

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass
 
+from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
 
 Direction = tuple[str, str]
@@ -14,7 +14,7 @@ NAMED = 5
 """The most hosts that one sentence names."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Group:
     """Directions with one cause. ``host`` is the one that they have in common; ``peer`` is set for a single
     direction. ``one_way``: a single direction whose reverse is fine."""

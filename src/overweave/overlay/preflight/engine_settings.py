@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
 
 from overweave.core.engine_versions import version
+from overweave.core.frozen import frozen
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
@@ -16,7 +16,7 @@ FILES = "/etc/default/docker /etc/sysconfig/docker"
 FIRST_WITH_NFTABLES = (29,)
 
 
-@dataclass(frozen=True)
+@frozen
 class Setting:
     """``key`` is its name in daemon.json and that of its flag, with the values ``on`` and ``off``. ``flag``
     finds a flag that turns it on, and ``runs`` says whether an engine has it. ``reloads``: a reload of the

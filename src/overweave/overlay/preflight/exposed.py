@@ -11,12 +11,12 @@ from overweave.overlay.backend import backend_of
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import ipv4
-from overweave.remote.firewall.judge import drops
-from overweave.remote.firewall.remedy import STRANGERS, closing, listed
+from overweave.remote.firewall.evaluate import drops
+from overweave.remote.firewall.remedy import STRANGERS, listed, restrict_ports
 from overweave.remote.firewall.rules import Packet
 from overweave.remote.steps import some
 
-from .needed_ports import Need, needs_by_host, of_vxlan
+from .needed_ports import Need, needs_by_host, vxlan_udp_port
 
 MATTERS = "whoever sends VXLAN there can put packets into the overlay (GHSA-vwm3-crmr-xfxw)"
 IN_WORDS = "accept these ports only from the fleet's addresses, and drop them from all others"
@@ -71,7 +71,7 @@ def _exposed(
                 continue
             # The kernel receives VXLAN at all addresses, the programs only at the advertised one.
             advertised = name in advertise and advertise[name].address == str(address.ip)
-            for port in (of_vxlan(facts), *(of_programs if advertised else ())):
+            for port in (vxlan_udp_port(facts), *(of_programs if advertised else ())):
                 packet = Packet(port.protocol, STRANGERS["ip"], address.ip, port.number, interface.name)
                 if not any(drops(firewall.tables, packet)):
                     yield port
@@ -86,7 +86,9 @@ def _fix(facts: FleetFacts, open_ports: Sequence[Port], hosts: Iterable[str]) ->
     ports = [(port.protocol, port.number) for port in open_ports]
     by_fix: dict[str, list[str]] = {}
     for name in hosts:
-        command = closing(facts.machines[name].firewall, ports, fleet) if 0 < len(fleet) <= LISTED else ""
+        command = (
+            restrict_ports(facts.machines[name].firewall, ports, fleet) if 0 < len(fleet) <= LISTED else ""
+        )
         by_fix.setdefault(f"`{command}`" if command else IN_WORDS, []).append(name)
     return "; ".join(
         f"on {'every host' if len(names) == len(facts.fleet.names) else ', '.join(names)}: {fix}"

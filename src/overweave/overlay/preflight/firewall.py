@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from functools import reduce
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from operator import or_
 
 from overweave.core.findings import Finding, Outage, Severity, note, warning
+from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import Advertise, addresses
@@ -17,14 +17,14 @@ from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.tunnel import INTERFACE
-from overweave.remote.firewall.judge import Dropped, address_ranges, drops
-from overweave.remote.firewall.remedy import culprit, remedy
-from overweave.remote.firewall.rules import Act, Address, Packet, Tool
+from overweave.remote.firewall.evaluate import Dropped, address_ranges, drops
+from overweave.remote.firewall.remedy import describe_rule, remedy
+from overweave.remote.firewall.rules import Address, Packet, RuleAction, Tool
 
 from .engine_settings import writes_no_rules
 from .firewall_relay import relays
 from .firewall_tunnel import tunnel_port as tunnel_port
-from .needed_ports import GOSSIP, needs_by_host, of_vxlan
+from .needed_ports import GOSSIP, needs_by_host, vxlan_udp_port
 from .samples import Samples
 
 MANY = 10
@@ -55,7 +55,7 @@ def explained(facts: FleetFacts) -> frozenset[tuple[str, str, Port]]:
     )
 
 
-@dataclass(frozen=True)
+@frozen
 class _Verdict:
     """What a rule of a host drops, or may drop. ``packets`` has the host at the other end of each."""
 
@@ -67,7 +67,7 @@ class _Verdict:
     own: IPv4Interface | IPv6Interface
 
 
-@dataclass(frozen=True)
+@frozen
 class _Plane:
     """The hosts' addresses, the ``routers`` at which others know some of them, and their vital ports."""
 
@@ -84,7 +84,7 @@ def _planes(facts: FleetFacts) -> list[_Plane]:
     backend = backend_of(facts.fleet)
     data = (addresses(facts)[0], backend.routers(facts))
     control = (backend.control_addresses(facts), backend.routers(facts, control=True))
-    frames = of_vxlan(facts)
+    frames = vxlan_udp_port(facts)
     vital = {name: [n.port for n in needs if n.vital] for name, needs in needs_by_host(facts).items()}
     if data == control:
         return [_Plane(*data, {name: [frames, *ports] for name, ports in vital.items()})]
@@ -97,7 +97,7 @@ def _judge_rules(facts: FleetFacts) -> Iterator[_Verdict]:
 
 
 def _judge_plane(facts: FleetFacts, plane: _Plane) -> Iterator[_Verdict]:
-    fleet, frames, samples = facts.fleet, of_vxlan(facts), Samples(plane.advertise)
+    fleet, frames, samples = facts.fleet, vxlan_udp_port(facts), Samples(plane.advertise)
     for name, machine in facts.machines.items():
         if name not in plane.advertise:
             continue
@@ -126,14 +126,14 @@ def _judge_plane(facts: FleetFacts, plane: _Plane) -> Iterator[_Verdict]:
 
 
 def _as_finding(facts: FleetFacts, verdict: _Verdict) -> Finding:
-    frames, peers = of_vxlan(facts), tuple(dict.fromkeys(verdict.packets.values()))
+    frames, peers = vxlan_udp_port(facts), tuple(dict.fromkeys(verdict.packets.values()))
     firewall = facts.machines[verdict.host].firewall
     planes = (Outage.DATA if _port_of(p) == frames else Outage.CONTROL for p in verdict.packets)
     ports = ", ".join(dict.fromkeys(f"{p.protocol} {p.port}" for p in verdict.packets))
     return Finding(
         "firewall.output" if verdict.outgoing else "firewall.input",
         Severity.ERROR if verdict.certain else Severity.NOTE,
-        f"{culprit(verdict.dropped)} {'drops' if verdict.certain else 'may drop'} {ports} "
+        f"{describe_rule(verdict.dropped)} {'drops' if verdict.certain else 'may drop'} {ports} "
         f"{'to' if verdict.outgoing else 'from'} {', '.join(peers)}",
         _matters(verdict.packets, frames),
         remedy(verdict.dropped, list(verdict.packets), own=verdict.own, firewall=firewall),
@@ -211,7 +211,7 @@ def engine_chains(facts: FleetFacts) -> Iterator[Finding]:
         if not host.running or in_iptables or in_nftables or machine.firewall.problem:
             continue
         if writes_no_rules(host):
-            if any(chain.policy == Act.DROP for chain in forward):
+            if any(chain.policy == RuleAction.DROP for chain in forward):
                 yield warning(
                     "firewall.forward",
                     "the engine leaves iptables alone, and the policy of FORWARD is DROP",

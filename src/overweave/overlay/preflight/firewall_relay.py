@@ -11,13 +11,13 @@ from overweave.overlay.addresses import addresses
 from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.tunnel import INTERFACE
-from overweave.remote.firewall.judge import Dropped, address_ranges, drops
-from overweave.remote.firewall.remedy import culprit, remedy
+from overweave.remote.firewall.evaluate import Dropped, address_ranges, drops
+from overweave.remote.firewall.remedy import describe_rule, remedy
 from overweave.remote.firewall.rules import Packet, Table
 from overweave.remote.steps import some
 
 from .firewall_tunnel import as_it_will_run
-from .needed_ports import needs, of_vxlan
+from .needed_ports import needs, vxlan_udp_port
 from .samples import Samples
 
 OWN_RULE = f"-A FORWARD -i {INTERFACE} -o {INTERFACE} -j ACCEPT"
@@ -39,7 +39,7 @@ def relays(facts: FleetFacts) -> Iterator[Finding]:
         by_rule: dict[str, tuple[Dropped, Packet]] = {}
         for packet in _forwarded(facts, hosts, tables):
             for dropped in (one for one in drops(tables, packet) if one.certain):
-                by_rule.setdefault(culprit(dropped), (dropped, packet))
+                by_rule.setdefault(describe_rule(dropped), (dropped, packet))
         for rule, (dropped, packet) in by_rule.items():
             yield error(
                 "firewall.relay",
@@ -62,6 +62,9 @@ def _forwarded(facts: FleetFacts, hosts: list[str], tables: list[Table]) -> Iter
     known = {name: advertise[name] for name in hosts if name in advertise}
     sampled = sorted(Samples(known).peers("", address_ranges(tables)))
     few = dict.fromkeys(IPv4Address(known[name].address) for name in sampled)
-    for port in (of_vxlan(facts), *(need.port for need in needs(facts) if need.everywhere and need.vital)):
+    for port in (
+        vxlan_udp_port(facts),
+        *(need.port for need in needs(facts) if need.everywhere and need.vital),
+    ):
         for a, b in permutations(few, 2):
             yield Packet(port.protocol, a, b, port.number, INTERFACE, forwarded_to=INTERFACE)

@@ -8,23 +8,24 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from ipaddress import IPv4Address
 from itertools import combinations, product
 
 from overweave.core.findings import Finding, error, warning
+from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
 from overweave.overlay.addresses import Advertise, underlay_addresses
 from overweave.overlay.tunnel.connections import Connections, Pair, connections
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import ipv4, number
-from overweave.remote.firewall.judge import Dropped, address_ranges, drops
-from overweave.remote.firewall.remedy import culprit, joined, remedy
+from overweave.remote.firewall.evaluate import Dropped, address_ranges, drops
+from overweave.remote.firewall.remedy import describe_rule, joined, remedy
 from overweave.remote.firewall.rules import Packet
 from overweave.remote.steps import some
 
 
-@dataclass(frozen=True)
+@frozen
 class _Loss:
     """A rule of ``host`` drops a packet from or to ``peer``."""
 
@@ -64,7 +65,7 @@ def cut_by_rules(facts: FleetFacts) -> frozenset[Pair]:
 
 def _as_finding(facts: FleetFacts, name: str, losses: list[_Loss], *, cut: bool) -> Finding:
     seen, fixes = [], []
-    for rule, lost in grouped((culprit(loss.dropped), loss) for loss in losses).items():
+    for rule, lost in grouped((describe_rule(loss.dropped), loss) for loss in losses).items():
         packets = [loss.packet for loss in lost]
         ports = ", ".join(dict.fromkeys(str(packet.port) for packet in packets))
         peers = some(dict.fromkeys(loss.peer for loss in lost))

@@ -9,13 +9,13 @@ from overweave.core.model import ENCRYPTED
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import addresses
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.kernel import KINDS, Card, Kernel
+from overweave.remote.facts.kernel import KINDS, Kernel, Nic
 
 from .addresses import ENOUGH
 
 RISKY = {"vmxnet3": Severity.WARNING, "virtio_net": Severity.NOTE, "hv_netvsc": Severity.NOTE}
 """With these drivers, the NIC or the hypervisor was seen to compute wrong checksums inside VXLAN."""
-PASSING_ON = ("bonding", "bridge", "802.1Q VLAN Support", "team", "openvswitch")
+STACKED_DRIVERS = ("bonding", "bridge", "802.1Q VLAN Support", "team", "openvswitch")
 """Interfaces with these drivers leave checksums to the interfaces under them."""
 
 
@@ -105,9 +105,9 @@ def checksums(facts: FleetFacts) -> Iterator[Finding]:
                 )
 
 
-def _sending(kernel: Kernel, interface: str) -> list[Card]:
+def _sending(kernel: Kernel, interface: str) -> list[Nic]:
     """The NICs that send what leaves by an interface."""
-    own = [nic for nic in kernel.cards if nic.interface == interface]
-    if any(nic.name == interface and nic.driver in PASSING_ON for nic in own):
+    own = [nic for nic in kernel.nics if nic.interface == interface]
+    if any(nic.name == interface and nic.driver in STACKED_DRIVERS for nic in own):
         return [nic for nic in own if nic.name != interface]
     return [nic for nic in own if nic.name == interface]

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
+from overweave.core.frozen import frozen
 from overweave.overlay.addresses import vxlan_port
 from overweave.overlay.backend import backend_of
 from overweave.remote.facts.between.paths import Listen
@@ -14,7 +13,7 @@ ENGINE = frozenset({"dockerd", "dockerd-current", "docker"})
 GOSSIP_ISSUES = "moby#33416, moby#29979, swarmkit#1434"
 
 
-@dataclass(frozen=True)
+@frozen
 class Need:
     """A port that all other hosts have to reach: on every host if ``everywhere``, else on those with the
     store or a manager. ``matters`` says what breaks without it; if it is not ``vital``, nothing does yet.
@@ -42,7 +41,7 @@ GOSSIP = tuple(
 )
 
 
-def of_vxlan(facts: FleetFacts) -> Port:
+def vxlan_udp_port(facts: FleetFacts) -> Port:
     """The port of the vxlan devices that engines create. The kernel listens there."""
     return Port("udp", vxlan_port(facts))
 

@@ -9,8 +9,8 @@ from overweave.core.findings import Finding, Severity, note, warning
 from overweave.core.ip import is_ipv6
 from overweave.core.model import MTU_OPTION
 from overweave.overlay.addresses import addresses
-from overweave.overlay.network import carried, container_mtu, existing_overlay, mtu_option, underlay_mtu
-from overweave.remote.facts.between.paths import PairFacts, Path, Travel
+from overweave.overlay.network import container_mtu, existing_overlay, mtu_option, payload_mtu, underlay_mtu
+from overweave.remote.facts.between.paths import PairFacts, Path, Pings
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import number
 
@@ -31,7 +31,7 @@ def wanted_mtu(facts: FleetFacts) -> int:
     network was created, else as the hosts' interfaces allow."""
     fleet, advertise = facts.fleet, addresses(facts)[0].values()
     if fleet.network.mtu:
-        return carried(fleet, fleet.network.mtu)
+        return payload_mtu(fleet, fleet.network.mtu)
     if network := existing_overlay(facts):
         # One that left no room for IPv6 has to be replaced, and the measurement must not prevent that.
         fitting = min([underlay_mtu(network, (a.address for a in advertise)), *(a.mtu for a in advertise)])
@@ -116,7 +116,7 @@ def round_trips(facts: FleetFacts) -> Iterator[Finding]:
     )
 
 
-def _usable(facts: FleetFacts) -> dict[Direction, Travel]:
+def _usable(facts: FleetFacts) -> dict[Direction, Pings]:
     """The echoes that measure the network and not a firewall, which may let only a few of them pass."""
     usable = {}
     for direction, path in facts.pairs.paths.items() if facts.pairs else ():
@@ -125,7 +125,7 @@ def _usable(facts: FleetFacts) -> dict[Direction, Travel]:
     return usable
 
 
-def _arrived(path: Path) -> list[Travel]:
+def _arrived(path: Path) -> list[Pings]:
     return [travel for travel in (path.underlay, path.vxlan) if travel and travel.arrived and travel.sent]
 
 

@@ -18,7 +18,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from . import foreign_vxlan
 from .directions import Direction, Group, arrows, groups, some_names
 from .firewall import explained
-from .needed_ports import ENGINE, GOSSIP_ISSUES, needs, of_vxlan
+from .needed_ports import ENGINE, GOSSIP_ISSUES, needs, vxlan_udp_port
 
 
 def measured(facts: FleetFacts) -> Iterator[Finding]:
@@ -37,7 +37,7 @@ def measured(facts: FleetFacts) -> Iterator[Finding]:
                 host=name,
             )
         elif end.no_vxlan and name not in reported:
-            yield _no_vxlan(name, end.no_vxlan, of_vxlan(facts))
+            yield _no_vxlan(name, end.no_vxlan, vxlan_udp_port(facts))
 
 
 def _no_vxlan(name: str, why: str, port: Port) -> Finding:
@@ -75,7 +75,7 @@ def paths(facts: FleetFacts) -> Iterator[Finding]:
         return
     # Judging firewall rules is the slowest check, and needed only if something does not arrive.
     dropped_by_rules = cache(lambda: explained(facts))
-    frames = of_vxlan(facts)
+    frames = vxlan_udp_port(facts)
     vital = {frames, *(need.port for need in needs(facts) if need.vital)}
     nothing = {d for d, path in pairs.paths.items() if nothing_arrives(path)}
     # A firewall rule drops everything that is needed there, and has a finding.

@@ -105,7 +105,7 @@ def endpoints(facts: FleetFacts) -> Iterator[Finding]:
         )
 
 
-def ways(facts: FleetFacts) -> Iterator[Finding]:
+def reachability(facts: FleetFacts) -> Iterator[Finding]:
     """Pairs of hosts that have no path to each other, not even through a third one."""
     tunnel = facts.fleet.tunnel
     if tunnel is None or facts.survey is None:

@@ -9,9 +9,9 @@ from __future__ import annotations
 import math
 import secrets
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 
 from overweave.core.errors import OverweaveError
+from overweave.core.frozen import frozen
 from overweave.core.parallel import Cancel, each, turns_among, width_among
 from overweave.core.protocols import Clock, Reader
 from overweave.overlay.agent_stages import BYE, READY, reaches
@@ -29,7 +29,7 @@ Directed = tuple[str, str]
 """The hosts that a check goes from and to."""
 
 
-@dataclass(frozen=True)
+@frozen
 class ProbeEndpoint:
     """A running container from which a host makes its checks: its name in DNS, its address on the network, a
     process on the host that is in its network namespace, and its MAC there, "" if unknown."""
@@ -41,7 +41,7 @@ class ProbeEndpoint:
     mac: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class Answers:
     """``lost`` says why hosts with Python could not take part. ``reached`` names what answered a host and
     must not."""

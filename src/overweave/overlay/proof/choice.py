@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 
 from overweave.core.errors import UsageError
+from overweave.core.frozen import frozen
 
 from .matrix import CHECKS, UNDERLAY
 
@@ -13,16 +13,16 @@ ISOLATION, CLEAR = "isolation", "clear"
 NAMES = (*CHECKS, *(f"underlay.{check}" for check in UNDERLAY), ISOLATION, CLEAR)
 """All checks, as ``--check`` and ``--exclude`` know them."""
 PACKETS = {"icmp", "udp", "connect", "tcp", "mtu"}
-PATIENCE = 3.0
+TIMEOUT = 3.0
 
 
-@dataclass(frozen=True)
+@frozen
 class Choice:
     """``names`` are the checks, out of `NAMES`. ``timeout`` is how many seconds one check waits for an
     answer. ``repeat`` is the number of proofs, which must all be green. ``fresh``: between new containers."""
 
     names: tuple[str, ...] = NAMES
-    timeout: float = PATIENCE
+    timeout: float = TIMEOUT
     repeat: int = 1
     fresh: bool = False
 
@@ -54,7 +54,7 @@ OVERLAY_ONLY = Choice(names=(*CHECKS, CLEAR))
 
 
 def choose(
-    check: str = "", exclude: str = "", *, timeout: float = PATIENCE, repeat: int = 1, fresh: bool = False
+    check: str = "", exclude: str = "", *, timeout: float = TIMEOUT, repeat: int = 1, fresh: bool = False
 ) -> Choice:
     """``check`` and ``exclude`` are regular expressions that match anywhere in a name.
 

@@ -7,10 +7,11 @@ which of them fails.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 from functools import cached_property
 
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 
 CHECKS = ("dns", "icmp", "udp", "connect", "tcp", "mtu", "vxlan")
@@ -43,7 +44,7 @@ class Cell(StrEnum):
     UNMEASURED = "not measured"
 
 
-@dataclass(frozen=True)
+@frozen
 class Verdict:
     """``detail`` is what was measured or, if not ok, what went wrong. ``milliseconds`` is a round trip, and
     ``loss`` a share from 0 to 1, where the check measures them."""
@@ -54,7 +55,7 @@ class Verdict:
     loss: float | None = None
 
 
-@dataclass(frozen=True)
+@frozen
 class Pair:
     """From the container on one host to the one on another.
 
@@ -93,7 +94,7 @@ class Pair:
         return icmp.milliseconds if icmp else None
 
 
-@dataclass(frozen=True)
+@frozen
 class Evidence:
     """What the vxlan device of a host did while the checks ran. ``vtep`` is the host's own address."""
 
@@ -103,7 +104,7 @@ class Evidence:
     received: int
 
 
-@dataclass(frozen=True)
+@frozen
 class Cause:
     """Why pairs are red. ``rule`` is the name of one of the `rules`; ``where`` is a host, a pair or a group;
     ``issues`` are public reports of the same fault. ``check`` names the finding of a lower layer that
@@ -130,7 +131,7 @@ class Cause:
         return f"{self.place}: {self.seen}{known}: {self.fix}"
 
 
-@dataclass(frozen=True)
+@frozen
 class Isolation:
     """An attempt to reach what must be out of reach: ``target`` is a container of another network, or a host
     outside an internal network. ``reached`` is what answered, "" for nothing."""
@@ -140,7 +141,7 @@ class Isolation:
     reached: str
 
 
-@dataclass(frozen=True)
+@frozen
 class Outside:
     """An attempt to reach something outside a macvlan or ipvlan network, such as a host's own address.
     ``wanted``: it must be reached; otherwise the result is only reported."""
@@ -151,7 +152,7 @@ class Outside:
     wanted: bool
 
 
-@dataclass(frozen=True)
+@frozen
 class Traffic:
     """What a host sent to the others while an encrypted overlay was tested. Others on the path can read its
     ``clear`` packets; ``seen`` describes the first ones. ``problem`` says why the counts prove nothing, "" if
@@ -171,7 +172,7 @@ class Traffic:
         return self.problem or ("" if self.encrypted else "no encrypted packet left it: nothing is proven")
 
 
-@dataclass(frozen=True)
+@frozen
 class Matrix:
     """``between`` describes the containers of the pairs. ``left_out`` counts, for each check, the pairs that
     a large fleet skips on purpose. ``without_perl`` are the hosts without Python: busybox checked their

@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 import secrets
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
 
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import Clock, Progress, Writer
 
@@ -21,7 +21,7 @@ from .tunnels import Tunnels, gather_namespaces
 from .watch import watching
 
 
-@dataclass(frozen=True)
+@frozen
 class Observed:
     """A proof's verdicts, and what else it saw that a diagnosis needs."""
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import IPv4Interface
 
 from overweave.core.errors import FleetError, Refused, UsageError, refuse
+from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED
 from overweave.core.parallel import each
 from overweave.core.printable import one_line
@@ -30,7 +31,7 @@ OTHERS = 5
 """How many other networks the check of isolation tries to reach, and how many containers on each."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Place:
     """A network, and what is needed to prove it.
 
@@ -100,7 +101,7 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
             or "`fab deploy-overlay` makes it; --network NAME proves another"
         )
         raise Refused(f"there is no overlay network {fleet.network.name} on {', '.join(missing)}", hint=hint)
-    anchors = stands(facts)
+    anchors = running_anchors(facts)
     closed = backend.drained(facts)
     starting = [name for name in fleet.names if name not in closed and (choice.fresh or name not in anchors)]
     refuse(backend.refuse_containers(facts, starting))
@@ -133,7 +134,7 @@ def _outside_tunnel(host: HostFacts) -> tuple[str, ...]:
     return tuple(str(address.ip) for interface in others for address in interface.addresses)
 
 
-def stands(facts: FleetFacts) -> dict[str, str]:
+def running_anchors(facts: FleetFacts) -> dict[str, str]:
     """The name of a running anchor container, by host."""
     existing = {
         name: anchor.existing_anchors(facts.fleet, facts.hosts[name].engine) for name in facts.fleet.names

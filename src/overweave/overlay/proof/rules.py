@@ -7,15 +7,16 @@ makes each fault on real hosts (tests/lab/test_diagnosis.py).
 from __future__ import annotations
 
 from collections.abc import Set
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from overweave.core.findings import Outage
+from overweave.core.frozen import frozen
 
 from . import signs
 from .matrix import ESP, WIREGUARD
 
 
-@dataclass(frozen=True)
+@frozen
 class Rule:
     """``seen`` and ``fix`` may hold ``{a}``, ``{b}`` (hosts, or the host and "the others"), ``{at_a}``,
     ``{at_b}`` (their underlay addresses), ``{vxlan}``, ``{tunnel}`` (ports), ``{why}`` and ``{largest}``.

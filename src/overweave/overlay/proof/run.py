@@ -22,15 +22,15 @@ from .agents import Directed
 from .choice import OVERLAY_ONLY, Choice
 from .diagnose import causes, with_lower_layers
 from .matrix import UNDERLAY, Matrix
-from .noted import fingerprint, forget_proof, write_note
 from .place import Place, find_place
+from .proof_record import fingerprint, forget_proof, write_record
 from .repeated import merged
 
 
 def prove(
-    session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY, *, noting: bool = True
+    session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY, *, recording: bool = True
 ) -> Matrix:
-    """Prove the network between all hosts, and record a green proof, unless ``noting`` is false.
+    """Prove the network between all hosts, and record a green proof, unless ``recording`` is false.
 
     The underlay is measured, too, if the ``choice`` asks for it, or if something is red. Raises `Refused` if
     there is no network.
@@ -54,10 +54,10 @@ def prove(
         below = outages(session, now, [(pair.source, pair.target) for pair in matrix.red])
         matrix = replace(matrix, causes=with_lower_layers(matrix.causes, below, relays_of(now)))
     # Nobody would ever remove the record of a network that Overweave has not deployed.
-    if noting and place.anchors:
+    if recording and place.anchors:
         with contextlib.suppress(StoreError):
             if matrix.green and choice.whole:
-                write_note(session, fingerprint(session, facts).encode())
+                write_record(session, fingerprint(session, facts).encode())
             elif matrix.failed:
                 forget_proof(session)
     return matrix

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from overweave.core.frozen import frozen
 from overweave.core.model import VXLAN_PORT
 
 from .matrix import CHECKS, SLOW_LOSS, Matrix, Pair
@@ -29,7 +30,7 @@ IN_TUNNEL = "in tunnel"
 """The underlay is the tunnel, so the hosts' own interfaces see only its port."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Context:
     """What is known besides the verdicts.
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from functools import cached_property
 
+from overweave.core.frozen import frozen
 from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import Reader
 from overweave.remote.facts import namespaces
@@ -30,7 +30,7 @@ def gather_namespaces(readers: Mapping[str, Reader], place: Place, cancel: Cance
     return dict.fromkeys(readers, NOWHERE) | each(readers, of_host, cancel=cancel).values
 
 
-@dataclass(frozen=True)
+@frozen
 class Tunnels:
     """The network's namespace on each host, ``before`` the checks and ``after`` them."""
 

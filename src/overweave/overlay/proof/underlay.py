@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from overweave.core.model import VXLAN_PORT
-from overweave.remote.facts.between.paths import PairFacts, Path, Travel
+from overweave.remote.facts.between.paths import PairFacts, Path, Pings
 from overweave.remote.facts.between.report import Port
 
 from .matrix import Verdict
@@ -55,7 +55,7 @@ def _passes(path: Path) -> int | None:
     return path.underlay.largest if path.underlay is not None else None
 
 
-def _icmp(travel: Travel) -> Verdict:
+def _icmp(travel: Pings) -> Verdict:
     # Sender and receiver count for themselves, so more may have arrived than were sent.
     lost = max(0.0, 1 - travel.arrived / travel.sent) if travel.sent else 1.0
     if not travel.arrived:

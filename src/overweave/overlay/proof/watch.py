@@ -12,6 +12,7 @@ import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
+from overweave.core.frozen import frozen
 from overweave.core.model import VXLAN_PORT
 from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import Clock, Reader
@@ -34,7 +35,7 @@ MESSAGES = {
 """Of the gossip, by type. The others only wrap messages."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Encryption:
     """How the packets of an overlay are said to be encrypted.
 

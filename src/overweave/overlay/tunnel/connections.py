@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import cached_property
 from ipaddress import IPv4Address
 
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import addresses as advertise_addresses
@@ -23,7 +24,7 @@ from .interface import inner_addresses, is_up, tunnels_of
 Pair = tuple[str, str]
 
 
-@dataclass(frozen=True)
+@frozen
 class Connections:
     """``entries``: the others that each host is to know. ``relayed`` has the host that relays between two
     others, and ``cut_off`` the pairs for which there is none."""
@@ -89,10 +90,10 @@ def _advertised(facts: FleetFacts) -> dict[str, str]:
 
 def as_reached_before(facts: FleetFacts) -> FleetFacts:
     """The facts with a survey that repeats what the hosts have recorded of each other."""
-    return replace(facts, survey=Survey(noted_endpoints(facts)))
+    return replace(facts, survey=Survey(recorded_endpoints(facts)))
 
 
-def noted_endpoints(facts: FleetFacts) -> dict[Pair, str]:
+def recorded_endpoints(facts: FleetFacts) -> dict[Pair, str]:
     """The HOST:PORT at which the tunnel of one host expects another."""
     names = {address: name for name, address in inner_addresses(facts).items()}
     return {

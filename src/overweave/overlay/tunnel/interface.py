@@ -19,7 +19,7 @@ ROOM = 4
 """How many addresses the range has for each present host."""
 
 
-def settle_tunnel(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
+def resolve_tunnel(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
     """The fleet with the port and the range of its tunnel.
 
     Hosts that have a tunnel keep it, even if nobody asks for one: an overlay that is encrypted stays so.

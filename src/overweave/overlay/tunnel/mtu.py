@@ -10,7 +10,7 @@ from overweave.overlay.session import Session
 from overweave.remote.facts.between.path_mtu import find_bottleneck
 from overweave.remote.facts.fleet import FleetFacts
 
-from .connections import noted_endpoints
+from .connections import recorded_endpoints
 
 WIREGUARD_OVERHEAD_IPV4 = 60
 """Bytes that WireGuard adds over IPv4. A new tunnel also leaves room for IPv6."""
@@ -35,7 +35,7 @@ def with_bottleneck(session: Session, facts: FleetFacts) -> FleetFacts:
     if not facts.survey:
         # A tunnel that fits is confirmed by one packet for each pair, without a search.
         size = min(size, largest_inner_packet(facts) + WIREGUARD_OVERHEAD_IPV4)
-    endpoints = facts.survey.reached if facts.survey else noted_endpoints(facts)
+    endpoints = facts.survey.reached if facts.survey else recorded_endpoints(facts)
     found = find_bottleneck(
         session.hosts, endpoints, port=tunnel.port, size=size, clock=session.clock, cancel=session.cancel
     )

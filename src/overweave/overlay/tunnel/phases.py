@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cached_property
 from ipaddress import IPv4Interface
 
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.core.render import render, script
 from overweave.overlay.addresses import Advertise, addresses
 from overweave.overlay.phases import make_plan_of
-from overweave.overlay.preflight.needed_ports import needs, of_vxlan
+from overweave.overlay.preflight.needed_ports import needs, vxlan_udp_port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.tunnel import (
     CONFIG,
@@ -53,7 +54,7 @@ def install(facts: FleetFacts) -> Plan:
     return make_plan_of(phases, Deployment(facts)) if facts.fleet.tunnel else Plan()
 
 
-@dataclass(frozen=True)
+@frozen
 class Deployment:
     """The facts of all hosts, and what follows from them for the whole tunnel."""
 
@@ -159,7 +160,7 @@ def connect_tunnels(deployment: Deployment) -> Stage:
 
 def overlay_ports(facts: FleetFacts) -> tuple[str, ...]:
     """All ports of the overlay, as in ``udp/4789``."""
-    ports = (of_vxlan(facts), *sorted({need.port for need in needs(facts)}))
+    ports = (vxlan_udp_port(facts), *sorted({need.port for need in needs(facts)}))
     return tuple(f"{port.protocol}/{port.number}" for port in ports)
 
 

@@ -19,7 +19,7 @@ from overweave.remote.facts.fleet import FleetFacts, Survey
 from overweave.remote.facts.parsing import ipv4, number
 from overweave.remote.packages import Packages
 
-from .connections import Pair, endpoint, keeping_known, noted_endpoints
+from .connections import Pair, endpoint, keeping_known, recorded_endpoints
 from .mtu import with_bottleneck
 from .phases import missing_packages
 
@@ -103,7 +103,7 @@ def _outer_endpoints(facts: FleetFacts) -> tuple[dict[str, str], dict[str, str]]
     """Where to probe for hosts that may be behind a router, first and then: at the inventory's endpoint; else
     where the tunnel has them already, and where ssh reaches them."""
     known: dict[str, str] = {}
-    for (_, name), at in noted_endpoints(facts).items():
+    for (_, name), at in recorded_endpoints(facts).items():
         if not facts.hosts[name].interfaces.holding(at.rpartition(":")[0]):
             known.setdefault(name, at)
     outer = {}

@@ -8,16 +8,16 @@ from collections.abc import Collection, Iterable, Iterator
 from overweave.core.command import change_script
 from overweave.core.errors import DeadlineExceeded, EngineError, FleetError, OverweaveError
 from overweave.core.protocols import Json, Progress, Writer, unless_gone
-from overweave.remote.facts.engine import NOBODYS
+from overweave.remote.facts.engine import MANAGED_LABELS
 
-from .world import Ran, World
+from .fleet_context import RunningContainer, StepContext
 
 SECONDS = 20.0
 """How long a container may wait for another one that it needs, such as a log service."""
 _PAUSE = 'docker -H unix:///var/run/docker.sock pause "$1" > /dev/null'
 
 
-def running(writer: Writer, known: Collection[str]) -> tuple[Ran, ...]:
+def running(writer: Writer, known: Collection[str]) -> tuple[RunningContainer, ...]:
     """The users' containers that run now, in the order in which they were started: later ones may need
     earlier ones. ``known`` are those that ran when the plan was made; they are returned if the engine does
     not answer."""
@@ -27,17 +27,19 @@ def running(writer: Writer, known: Collection[str]) -> tuple[Ran, ...]:
         for listed in engine.containers():
             if listed.get("State") not in ("running", "paused"):
                 continue
-            if NOBODYS & (listed.get("Labels") or {}).keys():
+            if MANAGED_LABELS & (listed.get("Labels") or {}).keys():
                 continue
             name = str((listed.get("Names") or ["/"])[0]).lstrip("/")
             state = (unless_gone(engine.container, name) or {}).get("State") or {}
-            found.append(Ran(name, str(state.get("StartedAt") or ""), listed["State"] == "paused"))
+            found.append(
+                RunningContainer(name, str(state.get("StartedAt") or ""), listed["State"] == "paused")
+            )
     except EngineError:
-        return tuple(map(Ran, known))
+        return tuple(map(RunningContainer, known))
     return tuple(sorted(found, key=lambda ran: ran.started))
 
 
-def start_again(host: str, ran: Iterable[Ran], world: World) -> dict[str, str]:
+def start_again(host: str, ran: Iterable[RunningContainer], world: StepContext) -> dict[str, str]:
     """Start the containers that the engine has not started. Returns those that still don't run, with the
     engine's reasons.
 
@@ -59,7 +61,7 @@ def start_again(host: str, ran: Iterable[Ran], world: World) -> dict[str, str]:
     return {container.name: why for container, why in left.items()}
 
 
-def _start(ran: Ran, host: str, world: World, *, again: bool) -> None:
+def _start(ran: RunningContainer, host: str, world: StepContext, *, again: bool) -> None:
     writer = world.writers[host]
     container = unless_gone(writer.engine.container, ran.name)
     if container is None:  # it removed itself when it stopped

@@ -12,13 +12,13 @@ from overweave.remote.gossip.exchange import PORT, exchange, view
 from overweave.remote.gossip.islands import islands, remedies, unseen
 from overweave.remote.steps.gossip import GOSSIP_SECONDS
 
-from .world import World
+from .fleet_context import StepContext
 
 HEARTBEAT_SECONDS = 2.0
 """An engine of a small fleet begins to gossip at most so long after it has registered."""
 
 
-def join_gossip(addresses: Mapping[str, str], world: World) -> list[tuple[str, ...]]:
+def join_gossip(addresses: Mapping[str, str], world: StepContext) -> list[tuple[str, ...]]:
     """Wait until all engines gossip at their ``addresses``, and push to each those that it does not see.
 
     Islands never merge by themselves (moby#35807). A push/pull of the missing members merges them at once,
@@ -56,7 +56,7 @@ def join_gossip(addresses: Mapping[str, str], world: World) -> list[tuple[str, .
     return found
 
 
-def _await_first_answers(addresses: Mapping[str, str], world: World) -> None:
+def _await_first_answers(addresses: Mapping[str, str], world: StepContext) -> None:
     """Give silent engines a heartbeat's time. One closed port is cheap to ask often; all views are not."""
     end = world.clock.monotonic() + HEARTBEAT_SECONDS
     with contextlib.suppress(DeadlineExceeded):

@@ -13,8 +13,8 @@ from overweave.remote.steps.store_restore import await_registered
 from overweave.remote.stores.consul import NODES
 
 from .containers import not_started, start_again
+from .fleet_context import RunningContainer, StepContext
 from .gossip import join_gossip
-from .world import Ran, World
 
 REGISTERED_SECONDS = 20.0
 STEADY_SECONDS = 5.0
@@ -25,7 +25,9 @@ JOURNAL = "see `journalctl -u docker` on the host"
 _SHOW = query("systemctl", "show", "-p", "ActiveState,NRestarts,MainPID", UNIT)
 
 
-def pass_gate(step: PassGate, world: World, ran: Mapping[str, Iterable[Ran]]) -> list[tuple[str, ...]]:
+def pass_gate(
+    step: PassGate, world: StepContext, ran: Mapping[str, Iterable[RunningContainer]]
+) -> list[tuple[str, ...]]:
     """Wait until all hosts of a gate work. Returns the groups into which the gossip was split. ``ran`` has
     the containers that ran on each host when its engine restarted: they are started again.
 
@@ -42,7 +44,7 @@ def pass_gate(step: PassGate, world: World, ran: Mapping[str, Iterable[Ran]]) ->
     return islands
 
 
-def _engine_answers(host: str, world: World) -> None:
+def _engine_answers(host: str, world: StepContext) -> None:
     engine = world.writers[host].engine
 
     def answers() -> bool:
@@ -56,7 +58,7 @@ def _engine_answers(host: str, world: World) -> None:
     world.wait(answers, REGISTERED_SECONDS, "the engine does not answer", hint=JOURNAL)
 
 
-def _registered(nodes: Mapping[str, str], world: World) -> None:
+def _registered(nodes: Mapping[str, str], world: StepContext) -> None:
     if who := ", ".join(await_registered(nodes, lambda: world.store.keys(NODES), world, REGISTERED_SECONDS)):
         raise DeadlineExceeded(
             f"{who}: the engine is not registered in the store after {REGISTERED_SECONDS:g} s",
@@ -64,14 +66,14 @@ def _registered(nodes: Mapping[str, str], world: World) -> None:
         )
 
 
-def _containers_back(host: str, step: PassGate, world: World, ran: Iterable[Ran]) -> None:
+def _containers_back(host: str, step: PassGate, world: StepContext, ran: Iterable[RunningContainer]) -> None:
     if left := start_again(host, ran, world):
         if not step.started:
             raise not_started(host, left)
         world.unstarted.append(not_started(host, left))
 
 
-def _stays_up(host: str, world: World) -> None:
+def _stays_up(host: str, world: StepContext) -> None:
     runs = ""
     since = world.clock.monotonic()
 

@@ -9,19 +9,19 @@ from overweave.core.errors import ConnectionProblem, FleetError, OverweaveError
 from overweave.core.parallel import each
 from overweave.remote import undo
 from overweave.remote.audit import FAILED, ROLLED_BACK
-from overweave.remote.journal import SINCE_THE_CHANGE, Cause, behind, causes
+from overweave.remote.journal import SINCE_THE_CHANGE, Cause, causes, causes_of_error
 from overweave.remote.steps.base import HostStep, MeshStep
 
-from .world import Done, World
+from .fleet_context import Done, StepContext
 
 
-def record_undo(step: HostStep, world: World, done: Done) -> None:
+def record_undo(step: HostStep, world: StepContext, done: Done) -> None:
     """Record on the hosts how to roll a step back, and set aside what it replaces."""
     if elsewhere := step.undo_elsewhere():
         other, its_record = elsewhere
         world.lock(other)
         done.uncommitted.add(other)
-        world.do(other, undo.write_down(its_record))
+        world.do(other, undo.write_record(its_record))
     for change in undo_commands(step, done):
         world.do(step.host, change)
 
@@ -31,25 +31,25 @@ def undo_commands(step: HostStep, done: Done) -> list[Change]:
     changes = []
     if (record := step.undo()) and not any(map(step.undone_by, done.steps)):
         done.uncommitted.add(step.host)
-        changes.append(undo.write_down(record))
+        changes.append(undo.write_record(record))
     if aside := step.set_aside():
         put_aside, remove_later = aside
-        changes += [undo.write_down(remove_later), put_aside]
+        changes += [undo.write_record(remove_later), put_aside]
     return changes
 
 
-def record_undo_on_all(step: MeshStep, world: World, done: Done) -> None:
+def record_undo_on_all(step: MeshStep, world: StepContext, done: Done) -> None:
     """As `record_undo`, on every host that the step changes."""
 
     def record_on(host: str) -> None:
         for one in step.undo_on(host):
             done.uncommitted.add(host)
-            world.do(host, undo.write_down(one))
+            world.do(host, undo.write_record(one))
 
     world.each(step.hosts, record_on)
 
 
-def commit(hosts: list[str], world: World, done: Done) -> None:
+def commit(hosts: list[str], world: StepContext, done: Done) -> None:
     """Make the changes of these hosts permanent."""
 
     def forget(host: str) -> None:
@@ -62,13 +62,13 @@ def commit(hosts: list[str], world: World, done: Done) -> None:
     outcome.all()
 
 
-def _causes(error: OverweaveError, world: World, hosts: list[str]) -> list[str]:
+def _causes(error: OverweaveError, world: StepContext, hosts: list[str]) -> list[str]:
     """Known causes in the error itself, and in the hosts' journals since the first change."""
     logs = each(hosts, lambda host: world.writers[host].ask(SINCE_THE_CHANGE), cancel=world.cancel)
     lines = []
     for host in hosts:
         journal = logs.values[host][0].stdout if host in logs.values else ""
-        lines += _describe(host, behind(error, host, journal)[:2])
+        lines += _describe(host, causes_of_error(error, host, journal)[:2])
     return lines
 
 
@@ -76,7 +76,7 @@ def _describe(host: str, found: Iterable[Cause]) -> list[str]:
     return [line for cause in found for line in (f"cause on {host}: {cause.text}", f"  -> {cause.remedy}")]
 
 
-def roll_back(error: OverweaveError, world: World, done: Done) -> None:
+def roll_back(error: OverweaveError, world: StepContext, done: Done) -> None:
     """Roll back the changes of all uncommitted hosts. The error gets the causes and their state."""
     hosts = [host for host in world.writers if host in done.uncommitted]
     if not hosts:
@@ -91,7 +91,7 @@ def roll_back(error: OverweaveError, world: World, done: Done) -> None:
         try:
             # A host that this run has lost rolls back by itself, and may be locked by another run.
             world.lock(host)
-            writer.do(undo.take_back())
+            writer.do(undo.roll_back())
         except OverweaveError as e:
             world.audit.step(host, "take back", FAILED, world.clock.monotonic() - started, e.message)
             raise

@@ -8,12 +8,12 @@ from overweave.remote.audit import FAILED, OK
 from overweave.remote.steps import Plan, RemoveFile
 
 from .containers import not_started, start_again
+from .fleet_context import Done, StepContext
 from .rollback import commit, roll_back
 from .stage import run_stage
-from .world import Done, World
 
 
-def apply(plan: Plan, world: World, done: Done | None = None, *, go_on: bool = False) -> Done:
+def apply(plan: Plan, world: StepContext, done: Done | None = None, *, go_on: bool = False) -> Done:
     """Run all steps. Raises the error of the first stage in which a host failed. Later stages then don't run,
     except with ``go_on``. ``done`` is filled even if this raises.
 
@@ -61,11 +61,11 @@ def apply(plan: Plan, world: World, done: Done | None = None, *, go_on: bool = F
     return done
 
 
-def _begin(host: str, plan: Plan, world: World) -> None:
+def _begin(host: str, plan: Plan, world: StepContext) -> None:
     world.audit.begin(host, plan.digest, [str(step) for step in plan.steps if step.host in (host, "")])
 
 
-def _start_remaining(world: World, done: Done) -> None:
+def _start_remaining(world: StepContext, done: Done) -> None:
     """Start the containers that ran before an engine restarted without a gate after it."""
 
     def one(host: str) -> None:

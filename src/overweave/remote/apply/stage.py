@@ -28,14 +28,14 @@ from overweave.remote.steps.base import MeshStep
 from overweave.remote.steps.files import FileStep
 
 from .containers import running
+from .fleet_context import Done, StepContext
 from .gossip import join_gossip
 from .health_gate import pass_gate
 from .rollback import commit, record_undo, record_undo_on_all, undo_commands
 from .window import Window
-from .world import Done, World
 
 
-def run_stage(stage: Stage, world: World, done: Done) -> None:
+def run_stage(stage: Stage, world: StepContext, done: Done) -> None:
     """Raises the errors of all hosts that failed, when the others have finished."""
     by_host: dict[str, list[Step]] = {}
     for step in stage.steps:
@@ -73,7 +73,7 @@ def _take_files(steps: list[Step]) -> list[FileStep]:
 
 
 @contextmanager
-def _reported(step: Step, world: World, done: Done) -> Iterator[None]:
+def _reported(step: Step, world: StepContext, done: Done) -> Iterator[None]:
     """Report the step that the block runs to the user, the audit log and the run's log."""
     host = step.host
     world.cancel.check()
@@ -90,7 +90,7 @@ def _reported(step: Step, world: World, done: Done) -> Iterator[None]:
     done.steps.append(step)
 
 
-def _change_files(steps: Sequence[FileStep], world: World, done: Done, *, guarded: bool) -> None:
+def _change_files(steps: Sequence[FileStep], world: StepContext, done: Done, *, guarded: bool) -> None:
     """One round trip for all steps. Each still runs only when its undo record is on the disk."""
     host = steps[0].host
     world.cancel.check()
@@ -105,7 +105,7 @@ def _change_files(steps: Sequence[FileStep], world: World, done: Done, *, guarde
 
 
 def _provide_beside(
-    image: ProvideImage, files: Sequence[FileStep], world: World, done: Done, *, guarded: bool
+    image: ProvideImage, files: Sequence[FileStep], world: StepContext, done: Done, *, guarded: bool
 ) -> None:
     """Both have ended when this raises, so nothing arrives while changes are rolled back."""
     provide = partial(image.run, world)
@@ -121,7 +121,7 @@ def _provide_beside(
         raise errors[write]
 
 
-def _do(step: Step, world: World, done: Done, *, guarded: bool) -> None:
+def _do(step: Step, world: StepContext, done: Done, *, guarded: bool) -> None:
     if isinstance(step, JoinGossip):
         islands = join_gossip(step.addresses, world)
         done.islands = done.islands or islands
@@ -148,7 +148,7 @@ def _do(step: Step, world: World, done: Done, *, guarded: bool) -> None:
             # A job may have ended since the plan was made, and an earlier restart may have stopped others.
             ran = done.ran.setdefault(step.host, {})
             ran |= {one.name: one for one in running(world.writers[step.host], step.stops)}
-            stops = tuple(undo.noted_name(one.name, paused=one.paused) for one in ran.values())
+            stops = tuple(undo.recorded_name(one.name, paused=one.paused) for one in ran.values())
             recorded = replace(step, stops=stops)
         if guarded:
             record_undo(recorded, world, done)

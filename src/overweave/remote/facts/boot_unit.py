@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from overweave.core.command import Query, Result, query, query_file
+from overweave.core.frozen import frozen
 
 from .before import FOLDER as STATE_FOLDER
 from .parsing import properties
@@ -35,7 +36,7 @@ def files_there(paths: Sequence[str], results: Sequence[Result]) -> dict[str, st
 QUERIES = (query("systemctl", "show", UNIT, "-p", "UnitFileState,ActiveState"), *file_queries(FILES))
 
 
-@dataclass(frozen=True)
+@frozen
 class BootUnit:
     """``files`` has the text of each file that exists, by path. ``failed``: the unit's last run gave up."""
 

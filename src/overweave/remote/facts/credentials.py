@@ -60,7 +60,9 @@ def fresh() -> Credentials:
     return Credentials(Secret(key), _token(), _token(), _token())
 
 
-def settled(of_hosts: Iterable[Credentials | None], otherwise: Credentials | None = None) -> Credentials:
+def resolve_credentials(
+    of_hosts: Iterable[Credentials | None], otherwise: Credentials | None = None
+) -> Credentials:
     """The credentials of a fleet, from those ``of_hosts``. The first complete ones win, because hosts without
     a server lack the management token. Whatever no host has comes from ``otherwise``, or is new."""
     known = [credentials for credentials in of_hosts if credentials is not None]

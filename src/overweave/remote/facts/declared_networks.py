@@ -38,7 +38,7 @@ QUERIES = (
 
 
 @frozen
-class HostNotes:
+class DeclaredState:
     """``connected`` has, for each network, the ids of the containers that were connected, by container name.
     ``text`` is the text of that file. ``shims`` has the text of each shim's unit by the network's name, and
     ``run`` the networks whose shims run."""
@@ -49,14 +49,14 @@ class HostNotes:
     run: frozenset[str] = frozenset()
 
 
-def parse_declared_networks(results: Sequence[Result]) -> HostNotes:
+def parse_declared_networks(results: Sequence[Result]) -> DeclaredState:
     """If the record of connected containers can't be read, it counts as empty."""
     recorded, units, active = (result.stdout for result in results)
     shims = {}
     for part in units.split("\0")[1:]:
         name, _, text = part.partition("\n")
         shims[network_of(name)] = text
-    return HostNotes(
+    return DeclaredState(
         connected=_connected(recorded),
         text=recorded,
         shims=shims,

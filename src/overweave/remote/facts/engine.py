@@ -14,7 +14,7 @@ from overweave.core.errors import EngineError, EngineSilent
 from overweave.core.frozen import frozen
 from overweave.core.model import ETCD, PROBE_LABEL, SPEC_LABEL
 from overweave.core.protocols import EngineReader, Json, Reader, unless_gone
-from overweave.remote.facts.swarm.nodes import Member, parse_member
+from overweave.remote.facts.swarm.nodes import SwarmMembership, parse_member
 
 from . import attachments
 from .absent import Absent
@@ -24,10 +24,10 @@ from .images import name_of_image, parse_images
 from .parsing import objects, text, text_map
 from .question import Question
 
-SWARMS = "com.docker.swarm.task.id"
+SWARM_TASK_LABEL = "com.docker.swarm.task.id"
 """The label of a container that a swarm created. The swarm replaces it by itself, and an old one that is
 started again would run beside the new one."""
-NOBODYS = frozenset({PROBE_LABEL, SPEC_LABEL, SWARMS})
+MANAGED_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL, SWARM_TASK_LABEL})
 """The labels of containers that no user started."""
 DOCKERD_QUERIES = (
     # A running engine reports its version itself, and starting the binary takes 0.1 s.
@@ -94,7 +94,7 @@ class Engine:
     firewall: str = ""
     warnings: tuple[str, ...] = ()
     attachments: tuple[Attachment, ...] = ()
-    member: Member = field(default_factory=Member)
+    member: SwarmMembership = field(default_factory=SwarmMembership)
     speaks_etcd: bool = True
     hangs: bool = False
     last_words: str = ""
@@ -264,7 +264,7 @@ def _container(raw: Json, engine: EngineReader, images: dict[str, str]) -> Conta
         mode=text((raw.get("HostConfig") or {}).get("NetworkMode") or ""),
         id=text(raw.get("Id") or ""),
     )
-    if not (container.running or container.paused) or NOBODYS & container.labels.keys():
+    if not (container.running or container.paused) or MANAGED_LABELS & container.labels.keys():
         return container
     # The list of containers does not say this. Inspecting one takes 2 ms.
     details = unless_gone(engine.container, container.name) or {}

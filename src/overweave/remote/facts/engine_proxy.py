@@ -25,7 +25,7 @@ class EngineProxy:
     url: str = ""
     exempt: tuple[str, ...] = ()
 
-    def carries(self, address: str, port: int) -> bool:
+    def applies_to(self, address: str, port: int) -> bool:
         """Whether an engine uses the proxy for that address, by the rules of Go's httpproxy."""
         ip = IPv4Address(address)
         return bool(self.url) and not ip.is_loopback and not any(_matches(e, ip, port) for e in self.exempt)

@@ -9,7 +9,7 @@ from functools import cached_property
 from overweave.core.errors import NoWayToPorts
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.remote.certificates import Authority, Issuer
+from overweave.remote.certificates import CertificateAuthority, Issuer
 from overweave.remote.facts.between.path_mtu import Bottleneck
 from overweave.remote.facts.between.paths import PairFacts
 from overweave.remote.facts.store.external import External
@@ -94,7 +94,7 @@ class FleetFacts:
     survey: Survey | None = None
     bottleneck: Bottleneck | None = None
     store_at: str = ""
-    next_ca: Authority | None = None
+    next_ca: CertificateAuthority | None = None
 
     def with_fleet(self, fleet: Fleet) -> FleetFacts:
         """The same facts for a fleet that should be different."""

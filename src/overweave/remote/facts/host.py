@@ -19,7 +19,7 @@ from overweave.remote.facts.store.backup_timer import BackupUnit
 from overweave.remote.facts.store.service import StoreService
 from overweave.remote.facts.swarm import certificate
 from overweave.remote.facts.swarm.certificate import NodeCertificate
-from overweave.remote.facts.swarm.nodes import Member
+from overweave.remote.facts.swarm.nodes import SwarmMembership
 from overweave.remote.stores import consul, etcd
 
 from . import (
@@ -43,13 +43,13 @@ from .address_unit import AddressUnit
 from .before import Before
 from .boot_unit import BootUnit
 from .credentials import HostCredentials
-from .declared_networks import HostNotes
+from .declared_networks import DeclaredState
 from .docker_unit import Unit
 from .engine import Container, DaemonJson, Engine, NetworkFact
 from .engine_death import await_engine
 from .identity import Identity
 from .interfaces import Interfaces, Route
-from .known import Known
+from .known import NeededSubnet
 from .parsing import NONSENSE, ip, ipv4, reason_of
 from .peers import Peers
 from .python import Python
@@ -113,7 +113,7 @@ class HostFacts:
     credentials: HostCredentials = field(default_factory=HostCredentials)
     backup: BackupUnit = field(default_factory=BackupUnit)
     service: StoreService = field(default_factory=StoreService)
-    notes: HostNotes = field(default_factory=HostNotes)
+    notes: DeclaredState = field(default_factory=DeclaredState)
     moving: bool = False
     node_certificate: NodeCertificate | None = None
     peers: Peers = field(default_factory=Peers)
@@ -123,7 +123,7 @@ class HostFacts:
     python: Python = field(default_factory=Python)
 
     @cached_property
-    def known(self) -> tuple[Known, ...]:
+    def known(self) -> tuple[NeededSubnet, ...]:
         """The subnets outside its containers that the host needs."""
         return known.of_host(self)
 
@@ -158,9 +158,9 @@ class HostFacts:
         return isinstance(self.unit, Unit) and self.unit.uses_store
 
     @property
-    def member(self) -> Member:
+    def member(self) -> SwarmMembership:
         """Its engine's place in a swarm; an empty one without."""
-        return self.engine.member if isinstance(self.engine, Engine) else Member()
+        return self.engine.member if isinstance(self.engine, Engine) else SwarmMembership()
 
     @property
     def advertised(self) -> str:

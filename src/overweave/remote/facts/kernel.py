@@ -70,7 +70,7 @@ NEIGHBOURS = "ipv4/neigh/default/gc_thresh3"
 
 
 @frozen
-class Card:
+class Nic:
     """``interface`` sends through the NIC ``name``, which may be itself. ``checksums``: the NIC computes the
     checksums of outgoing packets. None if that is unknown."""
 
@@ -95,7 +95,7 @@ class Kernel:
     forwards: bool | None
     neighbours: int | None
     bridge_filter: bool
-    cards: tuple[Card, ...]
+    nics: tuple[Nic, ...]
     unencrypted: str = ""
 
 
@@ -130,14 +130,14 @@ def parse_kernel(results: Sequence[Result]) -> Kernel:
         forwards=None if forward is None else forward != 0,
         neighbours=number(values.get(NEIGHBOURS, "")),
         bridge_filter=values.get("br_netfilter") == "yes" or number(values.get(BRIDGE, "")) is not None,
-        cards=tuple(_nic(line.split("\t")) for line in nics.splitlines() if line.count("\t") >= 2),
+        nics=tuple(_nic(line.split("\t")) for line in nics.splitlines() if line.count("\t") >= 2),
         unencrypted=""
         if encryption.strip() == "yes"
         else one_line(encryption, 200) or "the test printed no reason",
     )
 
 
-def _nic(fields: list[str]) -> Card:
+def _nic(fields: list[str]) -> Nic:
     interface, name, *rest = fields
     driver, checksums, *_ = (*rest, "", "")
-    return Card(interface, name, driver, {"on": True, "off": False}.get(checksums))
+    return Nic(interface, name, driver, {"on": True, "off": False}.get(checksums))

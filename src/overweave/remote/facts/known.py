@@ -21,7 +21,7 @@ SHARED = (IPv4Network("100.64.0.0/10"), IPv4Network("198.18.0.0/15"))
 
 
 @frozen
-class Known:
+class NeededSubnet:
     """A subnet that a host needs. ``why`` says who needs it. ``common``: all hosts need it, such as the
     network that ssh comes from, or the one of the other hosts. ``wide``: it is a route to a whole private
     range, in which a company may have a few hosts or none."""
@@ -32,14 +32,14 @@ class Known:
     wide: bool = False
 
 
-def of_host(host: HostFacts) -> tuple[Known, ...]:
+def of_host(host: HostFacts) -> tuple[NeededSubnet, ...]:
     outside = _Outside(host)
     return once([*_people(host, outside), *_networks(host, outside), *_connections(host, outside)])
 
 
-def once(needs: Iterable[Known]) -> tuple[Known, ...]:
+def once(needs: Iterable[NeededSubnet]) -> tuple[NeededSubnet, ...]:
     """Each subnet once, with its best reason: a common one comes first."""
-    first: dict[IPv4Network, Known] = {}
+    first: dict[IPv4Network, NeededSubnet] = {}
     for need in sorted(needs, key=lambda need: not need.common):
         first.setdefault(need.subnet, need)
     return tuple(first.values())
@@ -79,35 +79,35 @@ class _Outside:
         return True
 
 
-def _people(host: HostFacts, outside: _Outside) -> Iterator[Known]:
+def _people(host: HostFacts, outside: _Outside) -> Iterator[NeededSubnet]:
     came_from = host.peers.came_from
     if came_from and not came_from.is_loopback and outside.has(came_from):
-        yield Known(
+        yield NeededSubnet(
             IPv4Network(came_from), f"your ssh connection to {host.name} comes from {came_from}", True
         )
     for resolver in host.peers.resolvers:
         if not resolver.is_loopback and outside.has(resolver):
-            yield Known(IPv4Network(resolver), f"{host.name} asks {resolver} for names")
+            yield NeededSubnet(IPv4Network(resolver), f"{host.name} asks {resolver} for names")
 
 
-def _networks(host: HostFacts, outside: _Outside) -> Iterator[Known]:
+def _networks(host: HostFacts, outside: _Outside) -> Iterator[NeededSubnet]:
     main = {host.reached_at, host.advertised}
     for interface in host.interfaces.all:
         if interface.name not in outside.bridges:
             for address in interface.addresses:
                 network, common = address.network, str(address.ip) in main
-                yield Known(network, f"{interface.name} of {host.name} is in {network}", common)
+                yield NeededSubnet(network, f"{interface.name} of {host.name} is in {network}", common)
     for route in (*host.interfaces.routes, *host.policy_routes):
         if route.interface in outside.bridges or not route.destination.prefixlen:
             continue
         to = route.destination
         wide = any(to.supernet_of(block) for block in (*PRIVATE, *SHARED))
-        yield Known(to, f"{host.name} has a route to {to} on {route.interface}", wide=wide)
+        yield NeededSubnet(to, f"{host.name} has a route to {to} on {route.interface}", wide=wide)
         if route.router:
-            yield Known(IPv4Network(route.router), f"{route.router} is a router of {host.name}")
+            yield NeededSubnet(IPv4Network(route.router), f"{route.router} is a router of {host.name}")
 
 
-def _connections(host: HostFacts, outside: _Outside) -> Iterator[Known]:
+def _connections(host: HostFacts, outside: _Outside) -> Iterator[NeededSubnet]:
     for peer in host.peers.connected:
         if outside.has(peer):
-            yield Known(IPv4Network(peer), f"{host.name} has a connection with {peer}")
+            yield NeededSubnet(IPv4Network(peer), f"{host.name} has a connection with {peer}")

@@ -102,7 +102,7 @@ class Live:
         return {name: address for name, address in advertised.items() if address}
 
     @cached_property
-    def carrying(self) -> tuple[str, ...]:
+    def participating(self) -> tuple[str, ...]:
         """Hosts whose running engine has a cluster store, or is in a swarm."""
         return tuple(name for name, host in self.facts.hosts.items() if host.member.active or host.uses_store)
 

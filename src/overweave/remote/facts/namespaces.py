@@ -64,7 +64,7 @@ class Neighbour:
 
 
 @frozen
-class Forwarding:
+class FdbEntry:
     """Packets for ``mac`` go to the host with the address ``vtep``, which is "" in the entry of a local
     link."""
 
@@ -93,7 +93,7 @@ class Namespace:
     inode: int
     links: tuple[Link, ...]
     neighbours: tuple[Neighbour, ...]
-    forwarding: tuple[Forwarding, ...]
+    forwarding: tuple[FdbEntry, ...]
     routes: tuple[Route, ...]
 
     def link(self, name: str) -> Link | None:
@@ -136,14 +136,14 @@ class Namespace:
 
 
 @frozen
-class Look:
+class NamespaceQuery:
     """A query for namespaces, and the mark that separates the parts of its answer."""
 
     query: Query
     mark: str
 
 
-def ask(*wanted: str, links_only: bool = False) -> Look:
+def ask(*wanted: str, links_only: bool = False) -> NamespaceQuery:
     """``wanted`` are names or patterns of namespaces in Docker's folder, paths, or "" for the host's own.
 
     ``links_only``: ask only for links and their addresses, without counters. That starts a third of the
@@ -151,7 +151,7 @@ def ask(*wanted: str, links_only: bool = False) -> Look:
     """
     mark = secrets.token_hex(16)
     parts = "links" if links_only else "all"
-    return Look(query_script(script("inspect-namespaces.sh"), mark, parts, *wanted), mark)
+    return NamespaceQuery(query_script(script("inspect-namespaces.sh"), mark, parts, *wanted), mark)
 
 
 def all_of_host(result: Result, mark: str, host: str) -> dict[str, Namespace]:
@@ -192,7 +192,7 @@ def parse_namespaces(result: Result, mark: str) -> dict[str, Namespace]:
                 for raw in neighbours
             ),
             forwarding=tuple(
-                Forwarding(
+                FdbEntry(
                     _text(raw, "mac").lower(),
                     _text(raw, "ifname"),
                     _text(raw, "dst"),

@@ -39,7 +39,7 @@ NONE_HERE = "ep-"
 
 
 @frozen
-class Plug:
+class NetworkEndpoint:
     """An endpoint as its network lists it. ``holder`` is the id of its container, or the name of a sandbox
     that the engine has for itself (``ingress-sbox``). It is "" if no sandbox of this host has the endpoint.
     ``address`` is IPv4 in CIDR form, "" if the driver assigns none."""
@@ -54,7 +54,7 @@ class Plug:
 @frozen
 class NetworkSeen:
     fact: NetworkFact
-    plugs: tuple[Plug, ...]
+    plugs: tuple[NetworkEndpoint, ...]
 
 
 @frozen
@@ -142,10 +142,10 @@ def parse_networks(lines: str) -> tuple[NetworkSeen, ...]:
     return tuple(NetworkSeen(parse_network(raw), plugs(raw)) for raw in _objects(lines))
 
 
-def plugs(raw: Json) -> tuple[Plug, ...]:
+def plugs(raw: Json) -> tuple[NetworkEndpoint, ...]:
     """The endpoints in an engine's answer about a network. Raises the errors of `parse_network`."""
     return tuple(
-        Plug(
+        NetworkEndpoint(
             id=text(endpoint.get("EndpointID") or ""),
             name=text(endpoint.get("Name") or ""),
             holder="" if text(holder).startswith(NONE_HERE) else text(holder),

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from overweave.core.command import query_script
+from overweave.core.frozen import frozen
 from overweave.remote.agent import FIND_PYTHON
 
 from .before import FOLDER
@@ -24,7 +23,7 @@ if command -v python3 > /dev/null || [ -e /usr/libexec/platform-python ]; then e
 """
 
 
-@dataclass(frozen=True)
+@frozen
 class Python:
     """``default``: the distribution's own Python 3 is there, so it is too old if one is ``missing``.
     ``installed``: Overweave has installed one. ``failed``: it has tried in vain."""

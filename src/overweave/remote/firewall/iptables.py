@@ -9,12 +9,18 @@ from collections.abc import Callable
 from functools import lru_cache
 from ipaddress import ip_address, ip_network
 
-from .rules import ALWAYS, NEVER, UNKNOWN, Act, Chain, Condition, Rule, Span, Table, Tool, What
+from .rules import ALWAYS, NEVER, UNKNOWN, Chain, Condition, PacketField, Rule, RuleAction, Span, Table, Tool
 
 PRIORITIES = {"raw": -300, "mangle": -150, "nat": -100, "filter": 0, "security": 50}
 PROTOCOLS = {"6": "tcp", "17": "udp", "1": "icmp", "58": "ipv6-icmp"}
 
-ACTS = {"ACCEPT": Act.ACCEPT, "DROP": Act.DROP, "REJECT": Act.DROP, "TARPIT": Act.DROP, "RETURN": Act.RETURN}
+ACTS = {
+    "ACCEPT": RuleAction.ACCEPT,
+    "DROP": RuleAction.DROP,
+    "REJECT": RuleAction.DROP,
+    "TARPIT": RuleAction.DROP,
+    "RETURN": RuleAction.RETURN,
+}
 HARMLESS = {
     *("AUDIT", "CHECKSUM", "CLASSIFY", "CONNMARK", "CONNSECMARK", "CT", "DSCP", "ECN", "HMARK", "IDLETIMER"),
     *("LED", "LOG", "MARK", "NFLOG", "NOTRACK", "RATEEST", "SECMARK", "SET", "TCPMSS", "TCPOPTSTRIP", "TEE"),
@@ -29,19 +35,19 @@ WITHOUT_MEANING = frozenset(
 SYN_OUT_OF = frozenset({"FIN", "SYN", "RST", "ACK", "PSH", "URG", "ALL"})
 
 ADDRESSES = {
-    "-s": What.SOURCE,
-    "--src-range": What.SOURCE,
-    "-d": What.DESTINATION,
-    "--dst-range": What.DESTINATION,
+    "-s": PacketField.SOURCE,
+    "--src-range": PacketField.SOURCE,
+    "-d": PacketField.DESTINATION,
+    "--dst-range": PacketField.DESTINATION,
 }
 PORTS = {
-    "--dport": What.PORT,
-    "--dports": What.PORT,
-    "--sport": What.SOURCE_PORT,
-    "--sports": What.SOURCE_PORT,
+    "--dport": PacketField.PORT,
+    "--dports": PacketField.PORT,
+    "--sport": PacketField.SOURCE_PORT,
+    "--sports": PacketField.SOURCE_PORT,
 }
-INTERFACES = {"-i": What.INTO, "-o": What.OUT_OF}
-ADDRESS_TYPES = {"--dst-type": What.TO_HOST, "--src-type": What.FROM_HOST}
+INTERFACES = {"-i": PacketField.INTO, "-o": PacketField.OUT_OF}
+ADDRESS_TYPES = {"--dst-type": PacketField.TO_HOST, "--src-type": PacketField.FROM_HOST}
 
 
 def parse_iptables(text: str, tool: Tool, family: str = "ip") -> list[Table]:
@@ -68,7 +74,7 @@ def _chains(table: str, policies: dict[str, str], rules: dict[str, list[Rule]]) 
             name,
             tuple(rules_of_chain),
             hook=name.lower() if policies.get(name, "-") != "-" else "",
-            policy=ACTS.get(policies.get(name, "-"), Act.ACCEPT),
+            policy=ACTS.get(policies.get(name, "-"), RuleAction.ACCEPT),
             priority=PRIORITIES.get(table, 0),
         )
         for name, rules_of_chain in rules.items()
@@ -81,7 +87,7 @@ def _rule(text: str) -> Rule:
     try:
         words = iter((shlex.split(text) if re.search(r"""["'\\]""", text) else text.split())[2:])
     except ValueError:
-        return Rule(text, (UNKNOWN,), Act.UNKNOWN)
+        return Rule(text, (UNKNOWN,), RuleAction.UNKNOWN)
     conditions: list[Condition] = []
     negated = False
     for word in words:
@@ -90,12 +96,15 @@ def _rule(text: str) -> Rule:
             if target in HARMLESS:
                 break
             return Rule(
-                text, tuple(conditions), ACTS.get(target, Act.GOTO if word == "-g" else Act.JUMP), target
+                text,
+                tuple(conditions),
+                ACTS.get(target, RuleAction.GOTO if word == "-g" else RuleAction.JUMP),
+                target,
             )
         if condition := _condition(word, lambda: next(words, ""), negated):
             conditions.append(condition)
         negated = word == "!"
-    return Rule(text, tuple(conditions), Act.NOTHING)
+    return Rule(text, tuple(conditions), RuleAction.NOTHING)
 
 
 def _condition(word: str, value: Callable[[], str], negated: bool) -> Condition | None:
@@ -105,7 +114,9 @@ def _condition(word: str, value: Callable[[], str], negated: bool) -> Condition 
             protocol = value()
             name = PROTOCOLS.get(protocol, protocol)
             return (
-                ALWAYS if name in ("all", "0") else Condition(What.PROTOCOL, names=(name,), negated=negated)
+                ALWAYS
+                if name in ("all", "0")
+                else Condition(PacketField.PROTOCOL, names=(name,), negated=negated)
             )
         case _ if word in ADDRESSES:
             return _addresses(ADDRESSES[word], value(), negated)
@@ -116,7 +127,7 @@ def _condition(word: str, value: Callable[[], str], negated: bool) -> Condition 
         case _ if word in ADDRESS_TYPES:
             return Condition(ADDRESS_TYPES[word], negated=negated) if value() == "LOCAL" else UNKNOWN
         case "--ctstate" | "--state":
-            return Condition(What.STATE, names=tuple(value().lower().split(",")), negated=negated)
+            return Condition(PacketField.STATE, names=tuple(value().lower().split(",")), negated=negated)
         case "--tcp-flags":
             return _flags(value(), value(), negated)
         case "--comment":
@@ -136,7 +147,7 @@ def _condition(word: str, value: Callable[[], str], negated: bool) -> Condition 
     # Any other word is the value of an unknown option, which has already given an unknown condition.
 
 
-def _addresses(what: What, text: str, negated: bool) -> Condition:
+def _addresses(what: PacketField, text: str, negated: bool) -> Condition:
     low, dash, high = text.partition("-")
     try:
         if dash:
@@ -149,7 +160,7 @@ def _addresses(what: What, text: str, negated: bool) -> Condition:
     return Condition(what, spans=(span,), negated=negated)
 
 
-def _ports(what: What, text: str, negated: bool) -> Condition:
+def _ports(what: PacketField, text: str, negated: bool) -> Condition:
     spans: list[Span] = []
     for part in text.split(","):
         low, _, high = part.partition(":")

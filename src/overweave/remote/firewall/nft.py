@@ -12,36 +12,36 @@ from typing import Any
 
 from overweave.core.grouping import grouped
 
-from .rules import ALWAYS, NEVER, UNKNOWN, Act, Chain, Condition, Rule, Span, Table, Tool, What
+from .rules import ALWAYS, NEVER, UNKNOWN, Chain, Condition, PacketField, Rule, RuleAction, Span, Table, Tool
 
 FAMILIES = ("ip", "ip6", "inet", "netdev")
 NOTHING = ("counter", "log", "comment", "mangle", "notrack", "set", "map", "ct helper", "ct timeout", "dup")
 """Statements after which a rule goes on."""
 VERDICTS = {
-    "accept": Act.ACCEPT,
-    "drop": Act.DROP,
-    "reject": Act.DROP,
-    "return": Act.RETURN,
-    "continue": Act.NOTHING,
+    "accept": RuleAction.ACCEPT,
+    "drop": RuleAction.DROP,
+    "reject": RuleAction.DROP,
+    "return": RuleAction.RETURN,
+    "continue": RuleAction.NOTHING,
 }
 FIELDS = {
-    **{(family, "saddr"): What.SOURCE for family in ("ip", "ip6")},
-    **{(family, "daddr"): What.DESTINATION for family in ("ip", "ip6")},
-    ("ip", "protocol"): What.PROTOCOL,
-    ("ip6", "nexthdr"): What.PROTOCOL,
-    **{(protocol, "dport"): What.PORT for protocol in ("tcp", "udp", "th")},
-    **{(protocol, "sport"): What.SOURCE_PORT for protocol in ("tcp", "udp", "th")},
+    **{(family, "saddr"): PacketField.SOURCE for family in ("ip", "ip6")},
+    **{(family, "daddr"): PacketField.DESTINATION for family in ("ip", "ip6")},
+    ("ip", "protocol"): PacketField.PROTOCOL,
+    ("ip6", "nexthdr"): PacketField.PROTOCOL,
+    **{(protocol, "dport"): PacketField.PORT for protocol in ("tcp", "udp", "th")},
+    **{(protocol, "sport"): PacketField.SOURCE_PORT for protocol in ("tcp", "udp", "th")},
 }
 META = {
-    "l4proto": What.PROTOCOL,
-    "iifname": What.INTO,
-    "iif": What.INTO,
-    "oifname": What.OUT_OF,
-    "oif": What.OUT_OF,
+    "l4proto": PacketField.PROTOCOL,
+    "iifname": PacketField.INTO,
+    "iif": PacketField.INTO,
+    "oifname": PacketField.OUT_OF,
+    "oif": PacketField.OUT_OF,
 }
 NETWORK_PROTOCOLS = {"ipv4": "ip", "ip": "ip", "ipv6": "ip6", "ip6": "ip6", "arp": "arp"}
 STATUS = {"dnat": "dnat", "snat": "snat", "seen-reply": "established", "assured": "established"}
-NUMBERS = (What.SOURCE, What.DESTINATION, What.PORT, What.SOURCE_PORT)
+NUMBERS = (PacketField.SOURCE, PacketField.DESTINATION, PacketField.PORT, PacketField.SOURCE_PORT)
 PROTOCOLS = {6: "tcp", 17: "udp"}
 
 Json = Any
@@ -101,7 +101,7 @@ class _Ruleset:
                 name,
                 tuple(rules.get((key, name), ())),
                 hook,
-                VERDICTS.get(str(raw.get("policy") or "accept"), Act.ACCEPT),
+                VERDICTS.get(str(raw.get("policy") or "accept"), RuleAction.ACCEPT),
                 priority if isinstance(priority, int) else 0,
             )
         return [Table(Tool.NFT, *key, its) for key, its in chains.items() if key[0] in FAMILIES]
@@ -121,7 +121,7 @@ class _Ruleset:
                     yield Rule(text, tuple(conditions), VERDICTS[kind])
                     return
                 elif kind in ("jump", "goto"):
-                    yield Rule(text, tuple(conditions), Act(kind), str(value["target"]))
+                    yield Rule(text, tuple(conditions), RuleAction(kind), str(value["target"]))
                     return
                 elif kind == "vmap":
                     for more, act, target in self._map(key, value):
@@ -130,9 +130,9 @@ class _Ruleset:
                 elif kind in ("limit", "quota", "ct count"):
                     conditions.append(UNKNOWN)
                 elif kind not in NOTHING:
-                    yield Rule(text, (*conditions, UNKNOWN), Act.UNKNOWN)
+                    yield Rule(text, (*conditions, UNKNOWN), RuleAction.UNKNOWN)
                     return
-        yield Rule(text, tuple(conditions), Act.NOTHING)
+        yield Rule(text, tuple(conditions), RuleAction.NOTHING)
 
     def _match(self, key: Key, raw: Json) -> Iterator[Condition]:
         op, left, right = raw.get("op"), raw["left"], self._resolved(key, raw["right"])
@@ -152,10 +152,10 @@ class _Ruleset:
             right = right["set"]
         return [_value(r) for r in right] if isinstance(right, list) else [right]
 
-    def _map(self, key: Key, raw: Json) -> Iterator[tuple[list[Condition], Act, str]]:
+    def _map(self, key: Key, raw: Json) -> Iterator[tuple[list[Condition], RuleAction, str]]:
         for element in self._resolved(key, raw["data"]):
             if not isinstance(element, list) or len(element) != 2 or not isinstance(element[1], dict):
-                yield [UNKNOWN], Act.UNKNOWN, ""
+                yield [UNKNOWN], RuleAction.UNKNOWN, ""
                 continue
             ((verdict, arguments),) = element[1].items()
             value, left = _value(element[0]), raw["key"]
@@ -167,9 +167,9 @@ class _Ruleset:
             else:
                 conditions = list(_conditions(left, [value]))
             if verdict in ("jump", "goto"):
-                yield conditions, Act(verdict), str(arguments["target"])
+                yield conditions, RuleAction(verdict), str(arguments["target"])
             else:
-                yield conditions, VERDICTS.get(verdict, Act.UNKNOWN), ""
+                yield conditions, VERDICTS.get(verdict, RuleAction.UNKNOWN), ""
 
 
 def _value(element: Json) -> Json:
@@ -190,26 +190,26 @@ def _conditions(left: Json, values: list[Json]) -> Iterator[Condition]:
         where = (str(about.get("protocol")), str(about.get("field")))
         what = FIELDS.get(where)
         if where[0] in ("ip", "ip6"):
-            yield Condition(What.FAMILY, names=(where[0],))
+            yield Condition(PacketField.FAMILY, names=(where[0],))
         if where[0] in ("icmp", "icmpv6", "arp", "ether", "vlan", "esp", "ah", "sctp"):
             yield UNKNOWN if where[0] in ("ether", "vlan") else NEVER
             return
     elif kind == "meta":
         key = str(about.get("key"))
         if key in ("nfproto", "protocol"):
-            yield _one_of(What.FAMILY, values, NETWORK_PROTOCOLS)
+            yield _one_of(PacketField.FAMILY, values, NETWORK_PROTOCOLS)
             return
         what = META.get(key)
     elif kind == "ct" and about.get("key") == "state":
-        what = What.STATE
+        what = PacketField.STATE
     elif kind == "ct" and about.get("key") == "status":
-        yield _one_of(What.STATE, values, STATUS)
+        yield _one_of(PacketField.STATE, values, STATUS)
         return
     if what is None:
         yield UNKNOWN
         return
     if kind == "payload" and about["protocol"] in ("tcp", "udp"):
-        yield Condition(What.PROTOCOL, names=(about["protocol"],))
+        yield Condition(PacketField.PROTOCOL, names=(about["protocol"],))
     if what in NUMBERS:
         spans = [_span(v) for v in values]
         yield Condition(what, spans=tuple(s for s in spans if s), partial=None in spans)
@@ -229,7 +229,7 @@ def _concatenated(parts: list[Json], values: list[Json]) -> Iterator[Condition]:
     yield ALWAYS if len(tuples) == 1 else UNKNOWN
 
 
-def _one_of(what: What, values: list[Json], known: Mapping[str, str]) -> Condition:
+def _one_of(what: PacketField, values: list[Json], known: Mapping[str, str]) -> Condition:
     names = [known.get(str(value)) for value in values]
     return Condition(what, names=tuple(name for name in names if name), partial=None in names)
 

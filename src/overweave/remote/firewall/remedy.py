@@ -6,14 +6,15 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, IPv6Network, collapse_addresses, ip_address
 
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.tunnel import INTERFACE
 
-from .judge import Dropped, drops
+from .evaluate import Dropped, drops
 from .rules import Address, Packet, Tool
 from .saved import Key
 
@@ -34,7 +35,7 @@ BY_HAND = ("see ", "remove ")
 """How the remedies begin that are no commands."""
 
 
-@dataclass(frozen=True)
+@frozen
 class _Match:
     """The packets of one new rule. Without ``ports`` these are all that come out of the tunnel; without
     ``others`` they may have any address."""
@@ -51,7 +52,7 @@ class _Match:
         return ("in", "out") if self.forwarded else ("out" if self.outgoing else "in",)
 
 
-def ruler(dropped: Dropped) -> str:
+def managed_by(dropped: Dropped) -> str:
     """The program that manages the rules of this chain. ``ufw`` and ``firewalld`` would undo changes that are
     not made through them."""
     # Of forwarded packets, ufw decides only those that get as far as its chain for them.
@@ -65,9 +66,9 @@ def ruler(dropped: Dropped) -> str:
     return _program(dropped.table.tool, dropped.table.family, Tool.IPTABLES_NFT)
 
 
-def culprit(dropped: Dropped) -> str:
+def describe_rule(dropped: Dropped) -> str:
     """The rule and its table, as the subject of a sentence."""
-    where = f"table {one_line(dropped.table.name, 60)} ({ruler(dropped)})"
+    where = f"table {one_line(dropped.table.name, 60)} ({managed_by(dropped)})"
     if dropped.rule is None:
         return f"the policy of {one_line(dropped.chain.name, 60)}, {where},"
     return f"`{one_line(dropped.rule.text, 300)}`, {where},"
@@ -90,7 +91,7 @@ def remedy(
     by_port = _by_protocol(replace(shape, others=_others(packets, own) if own else ()), ports)
     # Only the fleet's hosts can send through the tunnel, so one rule serves all their ports.
     matches = [shape] if first.interface == INTERFACE and not first.dnat else by_port
-    match ruler(dropped):
+    match managed_by(dropped):
         case "ufw":
             # If a rule of the user drops the packet, a new one at the end would come too late.
             denied = dropped.rule is not None and re.match("-A ufw6?-user-", dropped.rule.text) is not None
@@ -103,7 +104,7 @@ def remedy(
     return _insert(firewall, (table.tool, table.family, table.name, chain), matches, first.family)
 
 
-def closing(firewall: Firewall, ports: Iterable[tuple[str, int]], fleet: Sequence[str]) -> str:
+def restrict_ports(firewall: Firewall, ports: Iterable[tuple[str, int]], fleet: Sequence[str]) -> str:
     """The command after which only the IPv4 addresses of ``fleet`` reach the ports; "" under firewalld, where
     that depends on the zones."""
     allowed = _by_protocol(_Match(others=fleet), ports)

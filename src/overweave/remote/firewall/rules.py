@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import StrEnum
 from ipaddress import IPv4Address, IPv6Address
+
+from overweave.core.frozen import frozen
 
 Address = IPv4Address | IPv6Address
 Span = tuple[int, int]
 """A range of addresses or ports, with both ends."""
 
 
-class What(StrEnum):
+class PacketField(StrEnum):
     """The part of a packet that a condition looks at. ``UNKNOWN`` stands for a condition that is not
     known."""
 
@@ -30,7 +31,7 @@ class What(StrEnum):
     UNKNOWN = "unknown"
 
 
-@dataclass(frozen=True)
+@frozen
 class Packet:
     """The first packet of a connection. It comes in on ``interface``, or leaves there if it is
     ``outgoing``. With ``established`` it is a later one. ``source_port`` is 0 for any free port.
@@ -65,14 +66,14 @@ class Packet:
         return ("output", "postrouting") if self.outgoing else ("ingress", "prerouting", "input")
 
 
-@dataclass(frozen=True)
+@frozen
 class Condition:
     """Holds if one of ``spans`` or ``names`` fits. A name that ends in ``*`` fits all that begin like it.
 
     ``partial``: the rule has more values, which are unknown.
     """
 
-    what: What
+    what: PacketField
     spans: tuple[Span, ...] = ()
     names: tuple[str, ...] = ()
     negated: bool = False
@@ -87,34 +88,34 @@ class Condition:
 
     def _fits(self, packet: Packet) -> bool | None:
         match self.what:
-            case What.SOURCE:
+            case PacketField.SOURCE:
                 return self._within(int(packet.source))
-            case What.DESTINATION:
+            case PacketField.DESTINATION:
                 return None if packet.dnat else self._within(int(packet.destination))
-            case What.PORT:
+            case PacketField.PORT:
                 return self._within(packet.port)
-            case What.SOURCE_PORT if packet.source_port:
+            case PacketField.SOURCE_PORT if packet.source_port:
                 return self._within(packet.source_port)
-            case What.SOURCE_PORT:
+            case PacketField.SOURCE_PORT:
                 # It may be any free port, so only a range of all ports certainly has it.
                 return True if (0, 65535) in self.spans else None
-            case What.PROTOCOL:
+            case PacketField.PROTOCOL:
                 return packet.protocol in self.names
-            case What.STATE:
+            case PacketField.STATE:
                 state = "established" if packet.established else "new"
                 return state in self.names or (packet.dnat and "dnat" in self.names)
-            case What.INTO:
+            case PacketField.INTO:
                 return False if packet.outgoing else self._named(packet.interface)
-            case What.OUT_OF:
+            case PacketField.OUT_OF:
                 leaves_by = packet.interface if packet.outgoing else packet.forwarded_to
                 return bool(leaves_by) and self._named(leaves_by)
-            case What.FAMILY:
+            case PacketField.FAMILY:
                 return packet.family in self.names
-            case What.TO_HOST:
+            case PacketField.TO_HOST:
                 return not (packet.outgoing or packet.forwarded_to)
-            case What.FROM_HOST:
+            case PacketField.FROM_HOST:
                 return packet.outgoing
-            case What.UNKNOWN:
+            case PacketField.UNKNOWN:
                 return None
 
     def _within(self, value: int) -> bool:
@@ -124,12 +125,12 @@ class Condition:
         return any(name == n or (n.endswith("*") and name.startswith(n[:-1])) for n in self.names)
 
 
-UNKNOWN = Condition(What.UNKNOWN)
-ALWAYS = Condition(What.SOURCE, spans=((0, 2**128 - 1),))
-NEVER = Condition(What.SOURCE)
+UNKNOWN = Condition(PacketField.UNKNOWN)
+ALWAYS = Condition(PacketField.SOURCE, spans=((0, 2**128 - 1),))
+NEVER = Condition(PacketField.SOURCE)
 
 
-class Act(StrEnum):
+class RuleAction(StrEnum):
     """What a rule does with a packet that it matches. ``UNKNOWN`` may accept, drop or do nothing."""
 
     ACCEPT = "accept"
@@ -141,17 +142,17 @@ class Act(StrEnum):
     UNKNOWN = "unknown"
 
 
-@dataclass(frozen=True)
+@frozen
 class Rule:
     """``text`` is the rule as its tool prints it. ``target`` is the chain of a jump or goto."""
 
     text: str
     conditions: tuple[Condition, ...]
-    act: Act
+    act: RuleAction
     target: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class Chain:
     """``hook`` is "" for a chain that packets enter only by a jump. Otherwise ``policy`` says what happens to
     a packet at the end of the chain."""
@@ -159,7 +160,7 @@ class Chain:
     name: str
     rules: tuple[Rule, ...]
     hook: str = ""
-    policy: Act = Act.ACCEPT
+    policy: RuleAction = RuleAction.ACCEPT
     priority: int = 0
 
 
@@ -172,7 +173,7 @@ class Tool(StrEnum):
     NFT = "nft"
 
 
-@dataclass(frozen=True)
+@frozen
 class Table:
     """``family`` is the one of nft: ip, ip6, inet or netdev."""
 

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import IPv4Address
 
 from overweave.agent.memberlist import Member
+from overweave.core.frozen import frozen
 
 
-@dataclass(frozen=True)
+@frozen
 class View:
     """What one engine knows: its own gossip address, and the members that it lists."""
 

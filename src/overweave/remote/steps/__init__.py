@@ -36,8 +36,8 @@ from .endpoints import (
 from .engine import ProvideImage, RemoveImage, RestartEngine, UpgradeEngine, is_version
 from .etcd_servers import AddMember, MoveMember, RemoveMember
 from .files import RELOAD, InstallUnit, RecordBefore, RemoveFile, RemoveUnit, WriteFile, WriteSecret
-from .forwarding import MendRows, RemoveVxlan, Row
-from .gossip import JoinGossip, PassGate, ProvePairs, TellLeft
+from .forwarding import FdbRepair, RemoveVxlan, RepairFdb
+from .gossip import AnnounceLeft, JoinGossip, PassGate, ProvePairs
 from .mesh import ConnectTunnel, ReplaceTunnelKeys, RouteOverlay
 from .networks import CreateNetwork, RemoveNetwork
 from .packages import InstallPackages, RemovePackages
@@ -56,6 +56,6 @@ from .swarm import (
     ResizeIngress,
     TakeOverSwarm,
 )
-from .swarm_secrets import ChangeAutolock, RenewAuthority, RenewJoinTokens, RenewUnlockKey, UnlockSwarm
+from .swarm_secrets import ChangeAutolock, RenewCa, RenewJoinTokens, RenewUnlockKey, UnlockSwarm
 from .tuning import TuneLink
 from .tunnel import ClosePorts, InstallTunnel, RemoveTunnel

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from typing import ClassVar
 
 from overweave.core.command import Change
-from overweave.remote.undo import Note
+from overweave.core.frozen import frozen
+from overweave.remote.undo import UndoRecord
 
-from .world import World
+from .context import StepContext
 
 
-@dataclass(frozen=True)
+@frozen
 class BaseStep(ABC):
     """``restarts`` names what is down for a moment. ``destructive`` steps lose data or state."""
 
@@ -35,18 +35,18 @@ class BaseStep(ABC):
         return ""
 
 
-@dataclass(frozen=True)
+@frozen
 class HostStep(BaseStep):
     """A step that changes its ``host``."""
 
     @abstractmethod
-    def run(self, world: World) -> None: ...
+    def run(self, world: StepContext) -> None: ...
 
     @abstractmethod
-    def undo(self) -> Note | None:
+    def undo(self) -> UndoRecord | None:
         """How the host rolls the step back; None if there is nothing to roll back. See also `no_undo`."""
 
-    def undo_elsewhere(self) -> tuple[str, Note] | None:
+    def undo_elsewhere(self) -> tuple[str, UndoRecord] | None:
         """Another host that has to roll something back for this step, and its undo record."""
         return None
 
@@ -54,13 +54,13 @@ class HostStep(BaseStep):
         """Whether the undo of an earlier step of the run makes this one's needless."""
         return False
 
-    def set_aside(self) -> tuple[Change, Note] | None:
+    def set_aside(self) -> tuple[Change, UndoRecord] | None:
         """The command that sets aside what the step replaces, and the record that removes it once the changes
         are committed."""
         return None
 
 
-@dataclass(frozen=True)
+@frozen
 class MeshStep(BaseStep):
     """A step that changes its ``hosts`` together: its ``host`` is ""."""
 
@@ -69,10 +69,10 @@ class MeshStep(BaseStep):
     def hosts(self) -> tuple[str, ...]: ...
 
     @abstractmethod
-    def run(self, world: World) -> None: ...
+    def run(self, world: StepContext) -> None: ...
 
     @abstractmethod
-    def undo_on(self, host: str) -> tuple[Note, ...]:
+    def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
         """How one host rolls back its part."""
 
 

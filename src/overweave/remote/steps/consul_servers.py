@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import contextlib
 import json
-from dataclasses import dataclass
 from typing import ClassVar
 
 from overweave.core.command import change_script
 from overweave.core.errors import CommandFailed, StoreError
+from overweave.core.frozen import frozen
 from overweave.core.model import CONTAINER
 from overweave.core.store_protocols import ClusterStore
 from overweave.remote import consul_version
 from overweave.remote.facts.store import consul as store_facts
 
 from .base import HostStep, no_undo
+from .context import StepContext
 from .etcd_servers import RemoveServer
 from .store_program import StopsStore, forget, recover, refuse_dying
 from .store_restore import agents_known
-from .world import World
 
 AGENT_SECONDS = 30.0
 VOTES_SECONDS = 60.0
@@ -34,7 +34,7 @@ FORGET_SECONDS = 30.0
 """An agent that was just killed counts as failed after 4 s (measured), and can be removed only then."""
 
 
-@dataclass(frozen=True)
+@frozen
 class AwaitAgent(HostStep):
     """Wait until the store's agent on a host has joined the servers. If it ``votes``, wait until raft counts
     its vote and it has caught up with them. ``others`` are hosts with servers."""
@@ -47,7 +47,7 @@ class AwaitAgent(HostStep):
             return "wait until its server votes and has caught up with the leader"
         return "wait until its agent has joined the servers"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         # Read first how far the new server must get: a store in use is written to all the time.
         target = max((_commit_index(world.consul(host)) for host in self.others), default=0)
         store = world.consul(self.host)
@@ -72,7 +72,7 @@ class AwaitAgent(HostStep):
     undo = no_undo("a host that went back alone would split the quorum")
 
 
-@dataclass(frozen=True)
+@frozen
 class RetireServer(HostStep):
     """Make a host's server leave the quorum, stop it, and delete its copy of the store.
 
@@ -88,7 +88,7 @@ class RetireServer(HostStep):
     def __str__(self) -> str:
         return "remove its server from the quorum, and delete its copy of the store"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """A server that answers leaves by itself; the others remove one that does not. A server that has left
         runs on for 5 s, for those that still ask it. It is stopped without waiting for that."""
         stop = forget(self.run_as)
@@ -109,16 +109,16 @@ class RetireServer(HostStep):
     undo = no_undo("a host that went back alone would split the quorum")
 
 
-@dataclass(frozen=True)
+@frozen
 class RemovePeer(RemoveServer):
     """Remove a server from the quorum whose host is gone. ``id`` is its id in raft, ``name`` its agent's, ""
     if unknown. ``host`` has a server that stays."""
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         _remove_from(world.consul(self.host), self)
 
 
-@dataclass(frozen=True)
+@frozen
 class ForgetQuorum(StopsStore):
     """Stop a server and delete its copy of the store, so that it can't vote in an old quorum."""
 
@@ -128,13 +128,13 @@ class ForgetQuorum(StopsStore):
     def __str__(self) -> str:
         return "stop its server, and delete its copy of the store"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         world.do(self.host, forget(self.run_as))
 
     undo = no_undo("a host that went back alone would split the quorum")
 
 
-@dataclass(frozen=True)
+@frozen
 class RecoverQuorum(StopsStore):
     """Make a server that has lost its quorum the only voter. ``id`` is its id in raft, and ``address``
     includes the port."""
@@ -147,14 +147,14 @@ class RecoverQuorum(StopsStore):
     def __str__(self) -> str:
         return "restart its server as the only voter (raft/peers.json)"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         peers = json.dumps([{"id": self.id, "address": self.address, "non_voter": False}])
         world.do(self.host, recover(self.run_as, peers.encode()))
 
     undo = no_undo("a host that went back alone would split the quorum")
 
 
-@dataclass(frozen=True)
+@frozen
 class CheckVersion(HostStep):
     """Check the version in an image: it must be a valid upgrade from those that are ``running``."""
 
@@ -164,7 +164,7 @@ class CheckVersion(HostStep):
     def __str__(self) -> str:
         return f"check which version {self.image} has"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """Raises `Refused` if the image's version may not follow those that run."""
         output = ""
         with contextlib.suppress(CommandFailed):
@@ -178,7 +178,7 @@ class CheckVersion(HostStep):
     undo = no_undo("it changes nothing")
 
 
-@dataclass(frozen=True)
+@frozen
 class ForgetAgent(HostStep):
     """Remove the agent of a host that is gone from the store's gossip and catalog. ``host`` is any that runs
     the store. ``server`` is the agent's id in raft, "" if it has none: it is removed from there first."""
@@ -191,7 +191,7 @@ class ForgetAgent(HostStep):
         what = "server" if self.server else "agent"
         return f"remove the {what} {self.agent} from the store"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """Remove the agent and wait until the store no longer lists it. Does nothing if that was done before.
         Raises `StoreError` if the store refuses, and `DeadlineExceeded` if it still lists the agent."""
         store = world.consul()
@@ -244,7 +244,7 @@ def _commit_index(store: ClusterStore) -> int:
     return 0
 
 
-def _await_departure(step: RetireServer, world: World) -> None:
+def _await_departure(step: RetireServer, world: StepContext) -> None:
     since = world.clock.monotonic()
 
     def gone() -> bool:

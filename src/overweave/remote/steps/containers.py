@@ -5,18 +5,19 @@ from __future__ import annotations
 import contextlib
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, ClassVar
 
 from overweave.core.command import Change, change
 from overweave.core.errors import EngineError
+from overweave.core.frozen import frozen
 from overweave.core.protocols import unless_gone
 from overweave.remote.facts import boot_unit
-from overweave.remote.undo import Note, bring_back, call, container_aside, if_exists
+from overweave.remote.undo import UndoRecord, bring_back, call, container_aside, if_exists
 
 from .base import HostStep, no_undo
+from .context import StepContext
 from .engine_retry import retry
-from .world import World
 
 NAME_TAKEN = "endpoint with name"
 """The engine's error goes on: "… already exists in network …"."""
@@ -24,7 +25,7 @@ NO_PROGRAM = "executable file not found"
 """A part of the engine's error if an image lacks the program that the container should run."""
 
 
-@dataclass(frozen=True)
+@frozen
 class RunContainer(HostStep):
     """Create a container and start it. ``replace`` removes the container that has its name, but no volumes.
     ``new_volumes`` are those that this creates."""
@@ -41,7 +42,7 @@ class RunContainer(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return (self.name,) if self.replace else ()
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """If the start fails, nothing stays: not even its endpoint in the store, which would keep the name
         taken. An endpoint that an earlier container of this name left there, as happens when its engine is
         killed, is removed first (the engine answers 403)."""
@@ -69,33 +70,33 @@ class RunContainer(HostStep):
             engine.remove_container(self.name)
         retry(create_and_start, world, also=(NAME_TAKEN,))
 
-    def undo(self) -> Note:
+    def undo(self) -> UndoRecord:
         if self.replace:
-            return Note("engine", bring_back(self.name))
+            return UndoRecord("engine", bring_back(self.name))
         volumes = "".join(
             if_exists("volume", name, f"docker volume rm {shlex.quote(name)}") for name in self.new_volumes
         )
-        return Note("engine", call(f"remove container {shlex.quote(self.name)}") + volumes)
+        return UndoRecord("engine", call(f"remove container {shlex.quote(self.name)}") + volumes)
 
-    def set_aside(self) -> tuple[Change, Note] | None:
+    def set_aside(self) -> tuple[Change, UndoRecord] | None:
         return container_aside(self.name) if self.replace else None
 
 
-@dataclass(frozen=True)
+@frozen
 class StartContainer(HostStep):
     name: str
 
     def __str__(self) -> str:
         return f"start container {self.name}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         world.engine(self.host).start_container(self.name)
 
-    def undo(self) -> Note:
-        return Note("engine", f"docker stop {shlex.quote(self.name)} > /dev/null\n")
+    def undo(self) -> UndoRecord:
+        return UndoRecord("engine", f"docker stop {shlex.quote(self.name)} > /dev/null\n")
 
 
-@dataclass(frozen=True)
+@frozen
 class StopContainers(HostStep):
     """Stop containers in parallel."""
 
@@ -108,14 +109,14 @@ class StopContainers(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return self.names
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         engine = world.engine(self.host)
         world.each(self.names, lambda name: unless_gone(engine.stop_container, name))
 
     undo = no_undo("the same command goes on with the move")
 
 
-@dataclass(frozen=True)
+@frozen
 class RewireContainer(HostStep):
     """Disconnect a stopped container from networks that its engine may no longer know, and connect it to
     others, all by name. ``join`` has the settings on each, as in ``EndpointConfig``."""
@@ -127,7 +128,7 @@ class RewireContainer(HostStep):
     def __str__(self) -> str:
         return f"connect container {self.container} to the new {', '.join(self.join)}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """An engine takes a stopped container off a network by name, even if it no longer knows that network.
         It also connects one to a network that it will know only when the container starts (measured with a
         worker, 20.10)."""
@@ -148,7 +149,7 @@ class RewireContainer(HostStep):
     undo = no_undo("the same command goes on with the move")
 
 
-@dataclass(frozen=True)
+@frozen
 class StartContainers(HostStep):
     """Start containers in parallel. Those that already run are left alone."""
 
@@ -157,7 +158,7 @@ class StartContainers(HostStep):
     def __str__(self) -> str:
         return f"start {', '.join(self.names)}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """Containers that were removed in the meantime are no error."""
         engine = world.engine(self.host)
 
@@ -169,7 +170,7 @@ class StartContainers(HostStep):
     undo = no_undo("the same command goes on with the move")
 
 
-@dataclass(frozen=True)
+@frozen
 class RemoveContainer(HostStep):
     name: str
     destructive: ClassVar[bool] = True
@@ -181,13 +182,13 @@ class RemoveContainer(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return (self.name,)
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         world.engine(self.host).remove_container(self.name)
 
     undo = no_undo("the next run goes on with the removal")
 
 
-@dataclass(frozen=True)
+@frozen
 class RemoveVolume(HostStep):
     name: str
     destructive: ClassVar[bool] = True
@@ -195,20 +196,20 @@ class RemoveVolume(HostStep):
     def __str__(self) -> str:
         return f"remove volume {self.name}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         unless_gone(world.engine(self.host).remove_volume, self.name)
 
     undo = no_undo("the next run goes on with the removal")
 
 
-@dataclass(frozen=True)
+@frozen
 class FinishBoot(HostStep):
     """Run the boot unit again, in the background."""
 
     def __str__(self) -> str:
         return "start the containers that Docker has given up, as after a boot"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         world.do(self.host, change("systemctl", "--no-block", "restart", boot_unit.UNIT))
 
     undo = no_undo("the same command goes on with the move")

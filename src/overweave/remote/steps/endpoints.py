@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import IPv4Network
 from typing import Any, ClassVar
 
@@ -15,15 +15,16 @@ from overweave.core.errors import (
     Refused,
     StoreError,
 )
+from overweave.core.frozen import frozen
 from overweave.core.protocols import Engine, unless_gone
 from overweave.remote.facts.store import address_mask
 from overweave.remote.facts.store.records import ENDPOINTS
 from overweave.remote.facts.swarm.migration import kept
-from overweave.remote.undo import Note
+from overweave.remote.undo import UndoRecord
 
 from .base import HostStep, no_undo, some
+from .context import StepContext
 from .engine_retry import retry
-from .world import World
 
 MASK_SECONDS = 5.0
 """How long to try to change a subnet's address mask while engines write to it."""
@@ -32,7 +33,7 @@ NOT_CONNECTED = "is not connected to"
 """The engine's error if there is nothing to disconnect. Its status is 500, as of an internal error."""
 
 
-@dataclass(frozen=True)
+@frozen
 class ReconnectContainer(HostStep):
     """Connect a container to a network that it has lost, with the ``settings`` that it had there."""
 
@@ -43,7 +44,7 @@ class ReconnectContainer(HostStep):
     def __str__(self) -> str:
         return f"connect {self.container} to {self.network} again"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """No error for a container that was removed in the meantime."""
         engine = world.engine(self.host)
         if unless_gone(engine.container, self.container) is None:
@@ -59,7 +60,7 @@ class ReconnectContainer(HostStep):
     undo = no_undo("the same command goes on with the move")
 
 
-@dataclass(frozen=True)
+@frozen
 class LeaveNetwork(HostStep):
     """Disconnect a container, running or not, for good. ``network`` is an id."""
 
@@ -71,14 +72,14 @@ class LeaveNetwork(HostStep):
     def __str__(self) -> str:
         return f"disconnect container {self.container} from network {self.network_name}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         engine = world.engine(self.host)
         retry(lambda: _disconnect(engine, self.network, self.container), world)
 
     undo = no_undo("the next run goes on with the removal")
 
 
-@dataclass(frozen=True)
+@frozen
 class ConnectContainer(HostStep):
     """Connect a container, running or not, to a network by its name. ``address`` is "" for any."""
 
@@ -92,7 +93,7 @@ class ConnectContainer(HostStep):
         known = f" as {', '.join(self.aliases)}" if self.aliases else ""
         return f"connect container {self.container} to network {self.network}{at}{known}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """An overlay that another engine has just created is known here a moment later. A worker that has
         just left a swarm's network of that name still sees the old one for a moment."""
         engine = world.engine(self.host)
@@ -101,13 +102,13 @@ class ConnectContainer(HostStep):
             settings["IPAMConfig"] = {"IPv4Address": self.address}
         retry(lambda: _connect(engine, self.network, self.container, settings), world, also=UNKNOWN)
 
-    def undo(self) -> Note:
+    def undo(self) -> UndoRecord:
         words = shlex.join(("docker", "network", "disconnect", "-f", self.network, self.container))
         # The container may not have been connected yet.
-        return Note("engine", f"{words} > /dev/null 2>&1\ntrue\n")
+        return UndoRecord("engine", f"{words} > /dev/null 2>&1\ntrue\n")
 
 
-@dataclass(frozen=True)
+@frozen
 class DisconnectEndpoint(HostStep):
     """Remove the record of an endpoint that no host has, and release its address.
 
@@ -128,7 +129,7 @@ class DisconnectEndpoint(HostStep):
     def __str__(self) -> str:
         return f"disconnect {self.name} (endpoint {self.endpoint[:10]}) from network {self.network_name}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """The engine first searches for a container of that name, then for one whose id begins with it, and
         would disconnect that one. Raises `Refused` if it has such a container."""
         engine = world.engine(self.host)
@@ -148,7 +149,7 @@ class DisconnectEndpoint(HostStep):
     undo = no_undo("nobody wants the fault back")
 
 
-@dataclass(frozen=True)
+@frozen
 class HoldAddresses(HostStep):
     """Mark addresses as taken in the store, so that no other container gets them. ``key`` is the one of the
     subnet's address mask."""
@@ -160,7 +161,7 @@ class HoldAddresses(HostStep):
     def __str__(self) -> str:
         return f"mark {some(self.addresses)} of {self.subnet} as taken in the store"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """Engines change the mask, too: it is read again if another one wrote to it in the meantime."""
 
         def held() -> bool:
@@ -185,7 +186,7 @@ class HoldAddresses(HostStep):
     undo = no_undo("nobody wants the fault back")
 
 
-@dataclass(frozen=True)
+@frozen
 class RejoinNetwork(HostStep):
     """Disconnect a running container and connect it again, with another address. Its connections end.
 
@@ -203,7 +204,7 @@ class RejoinNetwork(HostStep):
     def __str__(self) -> str:
         return f"reconnect {self.container} to network {self.network_name} with another address"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """The container keeps its names and options. One that is already disconnected is only connected.
         Whatever fails, it is connected again, even after an interruption."""
         engine = world.engine(self.host)
@@ -285,7 +286,7 @@ def _connect_command(network: str, container: str, settings: Mapping[str, Any]) 
 def _left_disconnected(
     step: RejoinNetwork,
     settings: Mapping[str, Any],
-    world: World,
+    world: StepContext,
     cause: BaseException,
     final: OverweaveError,
 ) -> OverweaveError:

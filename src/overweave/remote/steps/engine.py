@@ -6,21 +6,22 @@ import contextlib
 import re
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import IPv4Address
 
 from overweave.core.command import change_script
 from overweave.core.errors import CommandFailed, EngineError, OverweaveError, Refused
+from overweave.core.frozen import frozen
 from overweave.core.model import Archive
 from overweave.core.protocols import Writer, unless_gone
 from overweave.remote.facts.docker_unit import UNIT
 from overweave.remote.gossip.exchange import view
 from overweave.remote.lock import do_restarting
-from overweave.remote.undo import Note
+from overweave.remote.undo import UndoRecord
 
 from .base import HostStep, no_undo
+from .context import StepContext
 from .gossip import GOSSIP_SECONDS
-from .world import World
 
 SHOWN = 5_000_000
 """Uploads of more bytes than this show their progress."""
@@ -50,7 +51,7 @@ docker rmi {0} > /dev/null
 """
 
 
-@dataclass(frozen=True)
+@frozen
 class RestartEngine(HostStep):
     """Reload systemd and restart the engine. The running containers in ``stops`` stop with it and start again
     after that, except for those that this ``deletes``. ``same``: the engine's configuration does not change,
@@ -73,7 +74,7 @@ class RestartEngine(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return ("engine", *self.stops)
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         writer = world.writers[self.host]
         if self.former:
             world.progress(
@@ -83,12 +84,12 @@ class RestartEngine(HostStep):
             _await_forgotten(self.former, self.peers, world)
         _restart(writer)
 
-    def undo(self) -> Note:
+    def undo(self) -> UndoRecord:
         start = _START.format(shlex.join(self.stops)) if self.stops else "true\n"
-        return Note("engine" if self.same else "restart", start)
+        return UndoRecord("engine" if self.same else "restart", start)
 
 
-@dataclass(frozen=True)
+@frozen
 class UpgradeEngine(HostStep):
     """Run the operator's command that installs another engine, and restart the engine if the command did not.
     Its version must then be ``version``, or begin with it: see `is_version`."""
@@ -106,7 +107,7 @@ class UpgradeEngine(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return ("engine", *self.stops)
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         writer = world.writers[self.host]
         try:
             do_restarting(writer, change_script(self.command))
@@ -130,7 +131,7 @@ class UpgradeEngine(HostStep):
     undo = no_undo("only the operator knows what undoes their own command")
 
 
-@dataclass(frozen=True)
+@frozen
 class ProvideImage(HostStep):
     """Upload an image from an archive, or pull it if ``archive`` is None."""
 
@@ -140,7 +141,7 @@ class ProvideImage(HostStep):
     def __str__(self) -> str:
         return f"upload image {self.image}" if self.archive else f"pull image {self.image}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         if self.archive is None:
             return self._pull(world)
         shown = 0
@@ -154,7 +155,7 @@ class ProvideImage(HostStep):
 
         return world.engine(self.host).load_image(self.image, self.archive, show_progress)
 
-    def _pull(self, world: World) -> None:
+    def _pull(self, world: StepContext) -> None:
         try:
             world.engine(self.host).pull_image(self.image)
         except EngineError as e:
@@ -167,18 +168,18 @@ class ProvideImage(HostStep):
                 "FILE to `images: archives:` in the inventory",
             ) from e
 
-    def undo(self) -> Note:
-        return Note("engine", _REMOVE_IMAGE.format(shlex.quote(self.image)))
+    def undo(self) -> UndoRecord:
+        return UndoRecord("engine", _REMOVE_IMAGE.format(shlex.quote(self.image)))
 
 
-@dataclass(frozen=True)
+@frozen
 class RemoveImage(HostStep):
     name: str
 
     def __str__(self) -> str:
         return f"remove image {self.name}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         unless_gone(world.engine(self.host).remove_image, self.name)
 
     undo = no_undo("the next run goes on with the removal")
@@ -210,7 +211,7 @@ def _restart(writer: Writer) -> None:
         writer.engine.hang_up()
 
 
-def _await_forgotten(address: str, peers: Mapping[str, str], world: World) -> None:
+def _await_forgotten(address: str, peers: Mapping[str, str], world: StepContext) -> None:
     """Wait until no peer lists a member at this address. Until then they refuse its name at any other one
     ("Conflicting address"), and an engine that hears so leaves the gossip for good."""
 

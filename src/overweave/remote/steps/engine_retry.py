@@ -6,12 +6,12 @@ from collections.abc import Callable, Sequence
 
 from overweave.core.errors import DeadlineExceeded, EngineError
 
-from .world import World
+from .context import StepContext
 
 RETRY_SECONDS = 5.0
 
 
-def retry(act: Callable[[], object], world: World, *, also: Sequence[str] = ()) -> None:
+def retry(act: Callable[[], object], world: StepContext, *, also: Sequence[str] = ()) -> None:
     """Call ``act`` until it succeeds, for some seconds. It is repeated after an internal error of the engine
     (status 500), and after an error that has one of the words in ``also``.
 
@@ -42,7 +42,7 @@ def retry(act: Callable[[], object], world: World, *, also: Sequence[str] = ()) 
 def wait_despite(
     temporary: Callable[[EngineError], bool],
     condition: Callable[[], bool],
-    world: World,
+    world: StepContext,
     seconds: float,
     what: str = "",
     hint: str = "",

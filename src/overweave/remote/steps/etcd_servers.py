@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 
 from overweave.core.errors import StoreError
+from overweave.core.frozen import frozen
 from overweave.core.store_protocols import EtcdStore
 from overweave.remote.facts.store.etcd import members
 from overweave.remote.stores.etcd import peer_url
 
 from .base import HostStep, no_undo
-from .world import World
+from .context import StepContext
 
 SECONDS = 30.0
 """etcd adds or removes no server until all others have been connected for 5 s (etcdserver.HealthInterval).
 Until then it only answers status 500."""
 
 
-@dataclass(frozen=True)
+@frozen
 class RemoveServer(HostStep):
     id: str
     name: str
@@ -30,7 +30,7 @@ class RemoveServer(HostStep):
     undo = no_undo("a host that went back alone would split the quorum")
 
 
-@dataclass(frozen=True)
+@frozen
 class AddMember(HostStep):
     """Let another host's server join a store in etcd. ``host`` has a server that stays."""
 
@@ -40,7 +40,7 @@ class AddMember(HostStep):
     def __str__(self) -> str:
         return f"add the server on {self.name} at {self.address} to the store"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         def add(store: EtcdStore) -> None:
             if all(member.address.rpartition(":")[0] != self.address for member in members(store)):
                 store.add_member(peer_url(self.address))
@@ -50,7 +50,7 @@ class AddMember(HostStep):
     undo = no_undo("a host that went back alone would split the quorum")
 
 
-@dataclass(frozen=True)
+@frozen
 class MoveMember(HostStep):
     """Give a store in etcd the new address of the server on ``host``. ``via`` has a server that answers."""
 
@@ -60,7 +60,7 @@ class MoveMember(HostStep):
     def __str__(self) -> str:
         return f"tell the store that its server moves to {self.address}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         def move(store: EtcdStore) -> None:
             for member in members(store):
                 if member.name == self.host:
@@ -71,11 +71,11 @@ class MoveMember(HostStep):
     undo = no_undo("a host that went back alone would split the quorum")
 
 
-@dataclass(frozen=True)
+@frozen
 class RemoveMember(RemoveServer):
     """Remove a server from a store in etcd by its ``id``. ``host`` has a server that stays."""
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         def remove(store: EtcdStore) -> None:
             if any(member.id == self.id for member in members(store)):
                 store.remove_member(self.id)
@@ -83,7 +83,7 @@ class RemoveMember(RemoveServer):
         _repeat(remove, self.host, world)
 
 
-def _repeat(change: Callable[[EtcdStore], None], via: str, world: World) -> None:
+def _repeat(change: Callable[[EtcdStore], None], via: str, world: StepContext) -> None:
     """``change`` reads the list of servers first: the answer to its last try may have been lost."""
 
     def problem() -> str:

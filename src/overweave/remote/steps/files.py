@@ -5,19 +5,20 @@ from __future__ import annotations
 import shlex
 from abc import abstractmethod
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from posixpath import basename
 
 from overweave.core.command import Change, Secret, change_script
+from overweave.core.frozen import frozen
 from overweave.remote.facts.before import PATH as RECORD_PATH
 from overweave.remote.facts.before import Before
 from overweave.remote.facts.credentials import MODE
 from overweave.remote.facts.store.service import UNIT
 from overweave.remote.stores.consul import CONTAINER as STORE
-from overweave.remote.undo import ASIDE, Note, write_back
+from overweave.remote.undo import ASIDE, UndoRecord, write_back
 
 from .base import HostStep, no_undo
-from .world import World
+from .context import StepContext
 
 RELOAD = f"""\
 if systemctl --quiet is-active {UNIT}; then
@@ -112,18 +113,18 @@ true
 """
 
 
-@dataclass(frozen=True)
+@frozen
 class FileStep(HostStep):
     """A step of one command. Those that follow each other share a round trip, unless they override `run`."""
 
     @abstractmethod
     def change(self) -> Change: ...
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         world.do(self.host, self.change())
 
 
-@dataclass(frozen=True)
+@frozen
 class RecordBefore(FileStep):
     """Record on the host what was there before the first deployment."""
 
@@ -135,11 +136,11 @@ class RecordBefore(FileStep):
     def change(self) -> Change:
         return write_file(RECORD_PATH, self.before.text(), mode="600", folder_mode="700")
 
-    def undo(self) -> Note:
-        return Note("file", f"rm -f {RECORD_PATH}\n")
+    def undo(self) -> UndoRecord:
+        return UndoRecord("file", f"rm -f {RECORD_PATH}\n")
 
 
-@dataclass(frozen=True)
+@frozen
 class WriteFile(FileStep):
     """``new_folder``: the folder is created for this file alone. ``replaces``: the path of a unit's former
     drop-in, which goes; ``previous`` is then its text."""
@@ -160,16 +161,18 @@ class WriteFile(FileStep):
             return write_file(self.path, self.content, self.replaces, then=REPLACE)
         return write_file(self.path, self.content)
 
-    def undo(self) -> Note:
+    def undo(self) -> UndoRecord:
         if not (self.previous or self.replaces):
             return _remove_new(self.path, with_folder=self.new_folder)
         former = self.replaces or self.path
         path, new = shlex.quote(former), shlex.quote(f"{former}.new")
         remove = f" && rm -f {shlex.join((self.path, f'{self.path}.new'))}" if self.replaces else ""
-        return Note("file", f"printf %s {shlex.quote(self.previous)} > {new} && mv {new} {path}{remove}\n")
+        return UndoRecord(
+            "file", f"printf %s {shlex.quote(self.previous)} > {new} && mv {new} {path}{remove}\n"
+        )
 
 
-@dataclass(frozen=True)
+@frozen
 class WriteSecret(FileStep):
     """Write a file that only root can read. ``there``: it already exists. ``reload``: the store reads it
     again, if it runs."""
@@ -186,22 +189,24 @@ class WriteSecret(FileStep):
     def change(self) -> Change:
         return write_file(self.path, self.content, mode=MODE, then=RELOAD if self.reload else "")
 
-    def undo(self) -> Note:
+    def undo(self) -> UndoRecord:
         if not self.there:
             return _remove_new(self.path, with_folder=self.new_folder)
         path, aside = shlex.quote(self.path), shlex.quote(self.path + ASIDE)
         again = f" || exit\n{RELOAD}" if self.reload else "\n"
-        return Note("file", f"[ ! -e {aside} ] || mv {aside} {path}{again}")
+        return UndoRecord("file", f"[ ! -e {aside} ] || mv {aside} {path}{again}")
 
-    def set_aside(self) -> tuple[Change, Note] | None:
+    def set_aside(self) -> tuple[Change, UndoRecord] | None:
         if not self.there:
             return None
         # The secret is copied on the host: it must not get into an undo record, nor into this process.
         aside = self.path + ASIDE
-        return change_script(_COPY_ASIDE, self.path, aside), Note("settle", f"rm -f {shlex.quote(aside)}\n")
+        return change_script(_COPY_ASIDE, self.path, aside), UndoRecord(
+            "settle", f"rm -f {shlex.quote(aside)}\n"
+        )
 
 
-@dataclass(frozen=True)
+@frozen
 class RemoveFile(FileStep):
     """``with_folder``: remove its folder too, if that is then empty."""
 
@@ -217,7 +222,7 @@ class RemoveFile(FileStep):
     undo = no_undo("the next run goes on with the removal")
 
 
-@dataclass(frozen=True)
+@frozen
 class InstallUnit(FileStep):
     """Write the ``files`` of a systemd unit (text by path), and enable it. ``previous`` are the files that
     exist now; those that are no longer wanted are removed. ``folder`` holds nothing else."""
@@ -238,18 +243,20 @@ class InstallUnit(FileStep):
             script += f'rm -f {shlex.join(obsolete)}\nsystemctl --no-block try-restart "$unit"\n'
         return change_script(script, self.unit, *words)
 
-    def undo(self) -> Note:
+    def undo(self) -> UndoRecord:
         if self.previous:
             new = sorted(self.files.keys() - self.previous.keys())
             remove = f"rm -f {shlex.join(new)}\n" if new else ""
-            return Note("file", write_back(self.previous) + remove + "true\n")
+            return UndoRecord("file", write_back(self.previous) + remove + "true\n")
         files = shlex.join([name for path in self.files for name in (path, f"{path}.new")])
         others = [basename(path) for path in self.files if path.startswith("/etc/systemd/system/")]
         units = shlex.join(dict.fromkeys([self.unit, *others]))
-        return Note("file", _NO_UNIT.format(unit=self.unit, units=units, files=files, folder=self.folder))
+        return UndoRecord(
+            "file", _NO_UNIT.format(unit=self.unit, units=units, files=files, folder=self.folder)
+        )
 
 
-@dataclass(frozen=True)
+@frozen
 class RemoveUnit(FileStep):
     """Stop and disable a systemd unit, and remove its ``files``, and ``folder`` if that is then empty."""
 
@@ -283,6 +290,6 @@ def write_file(
     return change_script(f"{WRITE}{then}\n", path, mode, folder_mode, *more, stdin=stdin)
 
 
-def _remove_new(path: str, *, with_folder: bool) -> Note:
+def _remove_new(path: str, *, with_folder: bool) -> UndoRecord:
     folder = f"rmdir $(dirname {shlex.quote(path)}) 2> /dev/null\n" if with_folder else ""
-    return Note("file", f"rm -f {shlex.join((path, f'{path}.new'))}\n{folder}true\n")
+    return UndoRecord("file", f"rm -f {shlex.join((path, f'{path}.new'))}\n{folder}true\n")

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from overweave.core.command import change_script
+from overweave.core.frozen import frozen
 from overweave.remote.facts.namespaces import FOLDER
 
 from .base import HostStep, no_undo, some
-from .world import World
+from .context import StepContext
 
 REPAIR = """\
 cd "$1" || exit
@@ -59,8 +58,8 @@ fi
 """
 
 
-@dataclass(frozen=True)
-class Row:
+@frozen
+class FdbRepair:
     """Where an overlay sends packets for a container: its address, its MAC, and the VTEP of its host."""
 
     address: str
@@ -71,15 +70,15 @@ class Row:
         return f"{self.address} ({self.mac}) at {self.vtep}"
 
 
-@dataclass(frozen=True)
-class MendRows(HostStep):
+@frozen
+class RepairFdb(HostStep):
     """Repair the tables of an overlay on a host, in its ``namespace``: ``write`` the right entries of
     containers, and delete wrong neighbour entries (by address) and wrong FDB entries (by MAC and VTEP)."""
 
     network: str
     namespace: str
     device: str
-    write: tuple[Row, ...] = ()
+    write: tuple[FdbRepair, ...] = ()
     drop_neighbours: tuple[str, ...] = ()
     drop_forwarding: tuple[tuple[str, str], ...] = ()
 
@@ -91,7 +90,7 @@ class MendRows(HostStep):
         ]
         return f"on network {self.network}: {'; '.join(parts)}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """One round trip, which does nothing if the namespace is gone.
 
         Each entry is four lines of standard input: as arguments, 2,500 entries are more than Linux takes in
@@ -108,7 +107,7 @@ class MendRows(HostStep):
     undo = no_undo("nobody wants the fault back")
 
 
-@dataclass(frozen=True)
+@frozen
 class RemoveVxlan(HostStep):
     """Remove a vxlan device that no engine uses. ``namespace`` is the path of its namespace, "" for the
     host's own. ``with_namespace``: remove that namespace of Docker's, too."""
@@ -125,7 +124,7 @@ class RemoveVxlan(HostStep):
         more = ", and the namespace" if self.with_namespace else ""
         return f"remove vxlan device {self.device} (VNI {self.vni}){inside}{more}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """Raises `CommandFailed` if a container has joined the namespace in the meantime, if somebody uses
         the device, or if that can't be found out."""
         with_namespace = "yes" if self.with_namespace else ""

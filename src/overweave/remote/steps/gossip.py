@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from overweave.core.frozen import frozen
 from overweave.remote.gossip.events import Left, announce_left
 from overweave.remote.gossip.exchange import PORT
 
 from .base import BaseStep, HostStep, no_undo, some
-from .world import World
+from .context import StepContext
 
 GOSSIP_SECONDS = 45.0
 
 
-@dataclass(frozen=True)
+@frozen
 class JoinGossip(BaseStep):
     """Make every engine see all others. ``addresses`` are the gossip addresses by host."""
 
@@ -24,7 +25,7 @@ class JoinGossip(BaseStep):
         return f"wait until the {len(self.addresses)} engines see each other by gossip"
 
 
-@dataclass(frozen=True)
+@frozen
 class PassGate(BaseStep):
     """The health gate: hosts whose engines restarted must work again, or their changes are rolled back.
 
@@ -57,8 +58,8 @@ class PassGate(BaseStep):
         return f"health gate of {', '.join(self.hosts)}: {', '.join(parts)}"
 
 
-@dataclass(frozen=True)
-class TellLeft(HostStep):
+@frozen
+class AnnounceLeft(HostStep):
     """Tell a host's engine, whose gossip is at ``address``, that containers are gone. Their own engine can't:
     it is gone, too."""
 
@@ -69,13 +70,13 @@ class TellLeft(HostStep):
         who = some(left.address for left in self.gone)
         return f"tell the engine that {who} at {self.gone[0].vtep} {'are' if self.gone[1:] else 'is'} gone"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         announce_left(lambda: world.writers[self.host].stream(self.address, PORT), self.gone)
 
     undo = no_undo("the next run goes on with the removal")
 
 
-@dataclass(frozen=True)
+@frozen
 class ProvePairs(BaseStep):
     """Test all pairs of some hosts. Unlike a health gate, it makes no change permanent."""
 

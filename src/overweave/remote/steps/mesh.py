@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 
 from overweave.core.command import Result, change_script, query
 from overweave.core.errors import OverweaveError
+from overweave.core.frozen import frozen
 from overweave.core.render import script
 from overweave.remote.facts.tunnel import (
     FOLDER,
@@ -20,11 +21,11 @@ from overweave.remote.facts.tunnel import (
     parse_key,
 )
 from overweave.remote.facts.tunnel_files import Entry, Routes
-from overweave.remote.undo import ASIDE, Note, write_back
+from overweave.remote.undo import ASIDE, UndoRecord, write_back
 
 from .base import MeshStep, some
+from .context import StepContext
 from .tunnel import RELOAD_TUNNEL
-from .world import World
 
 ROUTE = """\
 sh "$1" set && sh "$1" check && exit
@@ -40,7 +41,7 @@ _OLD_KEY = (
 _NO_SPARE_KEYS = f"rm -f {PRIVATE_KEY}{ASIDE} {PRIVATE_KEY}.next\n"
 
 
-@dataclass(frozen=True)
+@frozen
 class ConnectTunnel(MeshStep):
     """Give every host the public keys and the addresses of the others, and wait until all have answered.
 
@@ -61,7 +62,7 @@ class ConnectTunnel(MeshStep):
         relayed = f"; {some(self.relayed)}" if self.relayed else ""
         return f"connect the tunnels of {len(self.entries)} hosts{relayed}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """Raises an `OverweaveError` for each host that gets no answer from some of the others."""
 
         def ask_for_key(host: str) -> str:
@@ -93,13 +94,13 @@ class ConnectTunnel(MeshStep):
         world.each(self.entries, meet)
         world.each(self.entries, call)
 
-    def undo_on(self, host: str) -> tuple[Note, ...]:
+    def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
         # A new tunnel goes with all that it knows.
         known = self.previous.get(host)
-        return (Note("last", write_back({PEERS: known}) + RELOAD_TUNNEL),) if known else ()
+        return (UndoRecord("last", write_back({PEERS: known}) + RELOAD_TUNNEL),) if known else ()
 
 
-@dataclass(frozen=True)
+@frozen
 class RouteOverlay(MeshStep):
     """Send the packets of some hosts' overlay through the tunnel, or past it. Both ends of a pair change at
     once, because a kernel may drop what arrives by another path than its answer would take.
@@ -126,18 +127,18 @@ class RouteOverlay(MeshStep):
         path = "through" if self.moving[0] in self.inside else "past"
         return f"send the overlay of {some(self.moving)} {path} the tunnel"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         def route(host: str) -> None:
             world.do(host, change_script(ROUTE, ROUTER, stdin=self.routes_of(host).text().encode()))
 
         world.each(self.hosts, route)
 
-    def undo_on(self, host: str) -> tuple[Note, ...]:
+    def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
         text = shlex.quote(self.previous[host].text())
-        return (Note("last", f"[ ! -e {ROUTER} ] || printf %s {text} | sh {ROUTER} set\n"),)
+        return (UndoRecord("last", f"[ ! -e {ROUTER} ] || printf %s {text} | sh {ROUTER} set\n"),)
 
 
-@dataclass(frozen=True)
+@frozen
 class ReplaceTunnelKeys(MeshStep):
     """Let each host make a new key, and change to it together with its peers, one host after the other.
     ``keys`` are the public ones of now, and ``previous`` the text that names the peers on each host."""
@@ -152,16 +153,18 @@ class ReplaceTunnelKeys(MeshStep):
     def __str__(self) -> str:
         return f"replace the tunnel's keys of {some(self.keys)}, host by host"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         for host in self.hosts:
             _replace_key(host, self, world)
 
-    def undo_on(self, host: str) -> tuple[Note, ...]:
+    def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
         restore = _OLD_KEY.format(shlex.quote(self.keys[host])) + write_back({PEERS: self.previous[host]})
-        return Note("last", restore + _NO_SPARE_KEYS + RELOAD_TUNNEL), Note("settle", _NO_SPARE_KEYS)
+        return UndoRecord("last", restore + _NO_SPARE_KEYS + RELOAD_TUNNEL), UndoRecord(
+            "settle", _NO_SPARE_KEYS
+        )
 
 
-def _replace_key(host: str, step: ReplaceTunnelKeys, world: World) -> None:
+def _replace_key(host: str, step: ReplaceTunnelKeys, world: StepContext) -> None:
     def do(at: str, *words: str) -> Result:
         return world.do(at, change_script(script("tunnel-key.sh"), FOLDER, *words))
 

@@ -5,28 +5,29 @@ from __future__ import annotations
 import contextlib
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, ClassVar
 
 from overweave.core.errors import (
     DeadlineExceeded,
     EngineError,
 )
+from overweave.core.frozen import frozen
 from overweave.core.printable import visible
 from overweave.core.protocols import Engine, unless_gone
 from overweave.remote.facts.networks import NONE_HERE
-from overweave.remote.undo import Note, call, network_words
+from overweave.remote.undo import UndoRecord, call, network_words
 
 from .base import BaseStep, HostStep
+from .context import StepContext
 from .engine_retry import RETRY_SECONDS, retry
 from .swarm import InitSwarm
-from .world import World
 
 GATEWAY_BRIDGE = "docker_gwbridge"
 """The bridge through which containers of an overlay leave their host. Its options are always the same."""
 
 
-@dataclass(frozen=True)
+@frozen
 class CreateNetwork(HostStep):
     name: str
     spec: Mapping[str, Any] = field(repr=False)
@@ -39,7 +40,7 @@ class CreateNetwork(HostStep):
         details = f"{subnets or 'any subnet'}{internal}{options}"
         return f"create {self.spec['Driver']} network {self.name} ({details})"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         engine = world.engine(self.host)
 
         def scopes() -> list[object]:
@@ -55,15 +56,15 @@ class CreateNetwork(HostStep):
         if not listed:
             retry(lambda: engine.create_network(self.spec), world)
 
-    def undo(self) -> Note:
-        return Note("engine", call(f"remove network {shlex.quote(self.name)}"))
+    def undo(self) -> UndoRecord:
+        return UndoRecord("engine", call(f"remove network {shlex.quote(self.name)}"))
 
     def undone_by(self, earlier: BaseStep) -> bool:
         # A network of the swarm ends with it.
         return isinstance(earlier, InitSwarm) and self.spec.get("Attachable") is True
 
 
-@dataclass(frozen=True)
+@frozen
 class RemoveNetwork(HostStep):
     """``former`` is the specification of a network that is replaced: it is created again if the new one can't
     be."""
@@ -75,7 +76,7 @@ class RemoveNetwork(HostStep):
     def __str__(self) -> str:
         return f"remove network {self.name}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """Endpoints of our own containers that are gone are removed first. Raises `EngineError` if the
         network is in use."""
         engine = world.engine(self.host)
@@ -103,10 +104,12 @@ class RemoveNetwork(HostStep):
                     engine.disconnect(self.name, name)
             retry(remove, world)
 
-    def undo(self) -> Note | None:
+    def undo(self) -> UndoRecord | None:
         if not self.former:
             return None
-        return Note("engine", f'sh "${{0%/*}}/take-back" create {shlex.join(network_words(self.former))}\n')
+        return UndoRecord(
+            "engine", f'sh "${{0%/*}}/take-back" create {shlex.join(network_words(self.former))}\n'
+        )
 
 
 def _pool(config: Mapping[str, Any]) -> str:

@@ -3,65 +3,65 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass
 
 from overweave.core.command import change_script
 from overweave.core.errors import CommandFailed, DeadlineExceeded
+from overweave.core.frozen import frozen
 from overweave.remote.facts import python
 from overweave.remote.facts.question import ask_all
 from overweave.remote.packages import LIST, Packages, command, last_line
-from overweave.remote.undo import Note
+from overweave.remote.undo import UndoRecord
 
 from .base import HostStep, no_undo
+from .context import StepContext
 from .files import write_file
-from .world import World
 
 
-@dataclass(frozen=True)
+@frozen
 class PackageStep(HostStep):
     manager: str
     packages: tuple[str, ...]
 
-    def _packages(self, world: World, listed_in: str = LIST) -> Packages:
+    def _packages(self, world: StepContext, listed_in: str = LIST) -> Packages:
         return Packages(self.manager, world.clock, world.progress, listed_in)
 
 
-@dataclass(frozen=True)
+@frozen
 class InstallPackages(PackageStep):
     def __str__(self) -> str:
         return f"install {' and '.join(self.packages)}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         self._packages(world).change(world.writers[self.host], "install", self.packages)
 
-    def undo(self) -> Note:
-        return Note("last", f"{change_script(*command('undo', self.manager, self.packages)).shell()}\n")
+    def undo(self) -> UndoRecord:
+        return UndoRecord("last", f"{change_script(*command('undo', self.manager, self.packages)).shell()}\n")
 
 
-@dataclass(frozen=True)
+@frozen
 class RemovePackages(PackageStep):
     """Remove the packages that `InstallPackages` brought, unless others need them by now."""
 
     def __str__(self) -> str:
         return f"remove {' and '.join(self.packages)}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         self._packages(world).change(world.writers[self.host], "remove")
 
     undo = no_undo("the next run goes on with the removal")
 
 
-@dataclass(frozen=True)
+@frozen
 class InstallPython(InstallPackages):
     """A failure is only a warning, and leaves a marker on the host: the overlay works without Python."""
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         if why := self._install(world):
             world.do(self.host, write_file(python.FAILED, f"{why}\n", folder_mode="700"))
             retry = f"install it yourself, or delete {python.FAILED} to have the next deployment try again"
             world.progress(self.host, f"warning: Python could not be installed: {why}; {retry}")
 
-    def _install(self, world: World) -> str:
+    def _install(self, world: StepContext) -> str:
         """Returns why it failed, or ""."""
         writer, packages = world.writers[self.host], self._packages(world, python.PACKAGES)
         # The trial has a time limit, which a mirror that never answers needs.
@@ -81,14 +81,14 @@ class InstallPython(InstallPackages):
                 packages.change(writer, "undo", self.packages)
         return why
 
-    def undo(self) -> Note:
+    def undo(self) -> UndoRecord:
         removal = change_script(*command("undo", self.manager, self.packages, python.PACKAGES))
-        return Note("last", f"rm -f {python.FAILED}\n{removal.shell()}\n")
+        return UndoRecord("last", f"rm -f {python.FAILED}\n{removal.shell()}\n")
 
 
-@dataclass(frozen=True)
+@frozen
 class RemovePython(RemovePackages):
     """Remove the packages that `InstallPython` brought, unless others need them by now."""
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         self._packages(world, python.PACKAGES).change(world.writers[self.host], "remove")

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass
+
+from overweave.core.frozen import frozen
 
 from .base import HostStep, MeshStep
 from .gossip import JoinGossip, PassGate, ProvePairs
@@ -13,7 +14,7 @@ Step = HostStep | MeshStep | JoinGossip | PassGate | ProvePairs
 which changes stay."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Stage:
     """The steps of one host run in order, and all hosts in parallel. The next stage waits for all of them.
     Only steps on files don't wait for an image that comes directly before them.
@@ -28,7 +29,7 @@ class Stage:
     """Its steps slow each other down, so only a few begin at once."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Plan:
     """What would change. A plan has no empty stages, so one without stages changes nothing."""
 

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from overweave.core.errors import StoreError
+from overweave.core.frozen import frozen
 from overweave.remote.facts.credentials import AGENT_RULES, ENGINE_RULES, Credentials
 
 from .base import HostStep, no_undo
-from .world import World
+from .context import StepContext
 
 SECONDS = 20.0
 
 
-@dataclass(frozen=True)
+@frozen
 class GrantAccess(HostStep):
     """Give the store the tokens of its agents and of the engines, and encrypt its agents' gossip with the
     fleet's key."""
@@ -24,13 +25,13 @@ class GrantAccess(HostStep):
     def __str__(self) -> str:
         return "restrict the store to the fleet's agents and engines"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         admit(self.credentials, world)
 
     undo = no_undo("no single host can roll back the store of the whole fleet")
 
 
-def admit(credentials: Credentials, world: World) -> None:
+def admit(credentials: Credentials, world: StepContext) -> None:
     """Let agents and engines with these credentials into the store.
 
     A leader knows the management token only a moment after its election. Raises `DeadlineExceeded` if that

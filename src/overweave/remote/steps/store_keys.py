@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from overweave.core.errors import StoreError
+from overweave.core.frozen import frozen
 
 from .base import HostStep, no_undo
-from .world import World
+from .context import StepContext
 
 LEADER_SECONDS = 30.0
 
 
-@dataclass(frozen=True)
+@frozen
 class AwaitLeader(HostStep):
     def __str__(self) -> str:
         return "wait until the store has elected a leader"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         # Asked through this host: another one may see a leader while this one is still reconnecting.
         leader, hint = world.at(self.host).leader, f"see `{world.logs}` on the host"
         # All hosts wait for it, 1-2 s, and asking takes 3 ms.
@@ -26,7 +27,7 @@ class AwaitLeader(HostStep):
     undo = no_undo("it changes nothing")
 
 
-@dataclass(frozen=True)
+@frozen
 class KeyWrite:
     """A key of the store, with its old and its new value. None means that the key does not exist."""
 
@@ -35,7 +36,7 @@ class KeyWrite:
     new: bytes | None
 
 
-@dataclass(frozen=True)
+@frozen
 class PutKeys(HostStep):
     """Write keys of the store in this order, each only if its value has not changed. ``does`` describes that
     in a few words."""
@@ -46,7 +47,7 @@ class PutKeys(HostStep):
     def __str__(self) -> str:
         return self.does
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """Keys that an interrupted run has written are right and stay: the next run goes on after them."""
         for write in self.writes:
             world.cancel.check()

@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 import shlex
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import ClassVar
 
 from overweave.core.command import Change, change_script, query_script
 from overweave.core.errors import CommandFailed, OverweaveError
+from overweave.core.frozen import frozen
 from overweave.core.model import SERVICE
 from overweave.core.printable import one_line
 from overweave.core.protocols import Writer
 from overweave.remote.facts.parsing import number
 from overweave.remote.facts.store.service import UNIT, UNIT_FILE
 from overweave.remote.stores.consul import CONFIG, CONTAINER, DATA, SECRETS, VOLUME
-from overweave.remote.undo import Note, bring_back, container_aside, if_exists
+from overweave.remote.undo import UndoRecord, bring_back, container_aside, if_exists
 
 from .base import HostStep, no_undo
-from .world import World
+from .context import StepContext
 
 MOST_STARTS = 3
 _DOCKER = 'docker() { command docker -H unix:///var/run/docker.sock "$@"; }\n'
@@ -136,14 +137,14 @@ _START_SERVICE = "systemctl --quiet enable {0} && systemctl --no-block start {0}
 _NO_VOLUME = if_exists("volume", VOLUME, f"docker volume rm {VOLUME}")
 
 
-@dataclass(frozen=True)
+@frozen
 class StopsStore(HostStep):
     @property
     def restarts(self) -> tuple[str, ...]:
         return ("consul",)
 
 
-@dataclass(frozen=True)
+@frozen
 class RunService(HostStep):
     """Run the store as a systemd service, now and after each boot. ``replace``: it already runs, and is
     restarted. ``new_data`` is the data folder that this creates, "" if it exists."""
@@ -162,7 +163,7 @@ class RunService(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return ("consul",) if self.replace else ()
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         writer = world.writers[self.host]
         try:
             writer.do(change_script(RUN, self.unit, self.path, self.content, CONFIG, SECRETS))
@@ -174,30 +175,30 @@ class RunService(HostStep):
                 hint=f"correct `store: options:`; `journalctl -u {self.unit}` on the host shows more",
             ) from e
 
-    def undo(self) -> Note:
+    def undo(self) -> UndoRecord:
         if not self.previous:
             files = shlex.join([self.path, f"{self.path}.new", *([self.new_data] if self.new_data else [])])
-            return Note("service", _NO_SERVICE.format(unit=self.unit, files=files))
+            return UndoRecord("service", _NO_SERVICE.format(unit=self.unit, files=files))
         path, text = shlex.quote(self.path), shlex.quote(self.previous)
         verb = "restart" if self.replace else "stop"
-        return Note("service", _OLD_SERVICE.format(unit=self.unit, path=path, text=text, verb=verb))
+        return UndoRecord("service", _OLD_SERVICE.format(unit=self.unit, path=path, text=text, verb=verb))
 
 
-@dataclass(frozen=True)
+@frozen
 class StartService(HostStep):
     unit: str
 
     def __str__(self) -> str:
         return f"start service {self.unit}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         world.do(self.host, change_script(START, self.unit))
 
-    def undo(self) -> Note:
-        return Note("service", f"systemctl --no-block stop {self.unit}\n")
+    def undo(self) -> UndoRecord:
+        return UndoRecord("service", f"systemctl --no-block stop {self.unit}\n")
 
 
-@dataclass(frozen=True)
+@frozen
 class RemoveService(StopsStore):
     """Stop the store's service on a host, and remove its unit and its ``data``."""
 
@@ -209,13 +210,13 @@ class RemoveService(StopsStore):
     def __str__(self) -> str:
         return f"remove service {self.unit}, and its data"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         world.do(self.host, change_script(REMOVE, self.unit, self.path, self.data))
 
     undo = no_undo("the next run goes on with the removal")
 
 
-@dataclass(frozen=True)
+@frozen
 class MoveStore(StopsStore):
     """Stop the store on a host, and copy its data for what it is moved ``to``: a container or a service.
 
@@ -229,20 +230,20 @@ class MoveStore(StopsStore):
     def __str__(self) -> str:
         return f"stop the store, and copy its data for a {self.to}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         # By now the old container or service is stopped and set aside: see `set_aside`.
         script = TO_SERVICE if self.to == SERVICE else TO_CONTAINER
         world.do(self.host, change_script(script, UNIT, VOLUME, DATA))
 
-    def undo(self) -> Note:
+    def undo(self) -> UndoRecord:
         if self.to != SERVICE:
-            return Note("engine", _NO_VOLUME + _START_SERVICE.format(UNIT))
-        return Note("engine", f"rm -rf {DATA}\n" + bring_back(CONTAINER))
+            return UndoRecord("engine", _NO_VOLUME + _START_SERVICE.format(UNIT))
+        return UndoRecord("engine", f"rm -rf {DATA}\n" + bring_back(CONTAINER))
 
-    def set_aside(self) -> tuple[Change, Note]:
+    def set_aside(self) -> tuple[Change, UndoRecord]:
         if self.to != SERVICE:
             remove = _NO_SERVICE.format(unit=UNIT, files=shlex.join([UNIT_FILE, DATA]))
-            return change_script('timeout 60 systemctl stop "$1"', UNIT), Note("settle", remove)
+            return change_script('timeout 60 systemctl stop "$1"', UNIT), UndoRecord("settle", remove)
         image = if_exists("image", self.image, f"docker rmi {shlex.quote(self.image)}") if self.image else ""
         return container_aside(CONTAINER, then=_NO_VOLUME + image)
 

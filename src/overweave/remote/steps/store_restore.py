@@ -4,26 +4,27 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import ClassVar
 
 from overweave.core.errors import ConnectionProblem, DeadlineExceeded, StoreError
+from overweave.core.frozen import frozen
 from overweave.remote.facts.credentials import Credentials
 from overweave.remote.facts.store import consul as store_facts
 from overweave.remote.facts.store.record_keys import COUNTS
 from overweave.remote.facts.store.records import ENDPOINTS, NETWORKS, NODES, OVERLAYS, ROOT
 
 from .base import HostStep, no_undo
+from .context import StepContext
 from .store_access import admit
 from .store_keys import LEADER_SECONDS, KeyWrite
-from .world import World
 
 ROUNDS = 5
 REGISTERED_SECONDS = 45.0
 """Two heartbeats of the largest fleet: an engine that is not back by then needs a restart."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Restore(HostStep):
     """``label`` describes the backup."""
 
@@ -36,7 +37,7 @@ class Restore(HostStep):
     undo = no_undo("no single host can roll back the store of the whole fleet")
 
 
-@dataclass(frozen=True)
+@frozen
 class RestoreStore(Restore):
     """Replace all data in the store with a ``snapshot``.
 
@@ -48,7 +49,7 @@ class RestoreStore(Restore):
     engines: Mapping[str, str] = field(repr=False)
     credentials: Credentials | None = field(default=None, repr=False)
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """Raises `StoreError` if the store refuses the snapshot, and `DeadlineExceeded` if it then elects no
         leader. An engine that does not come back is only reported: the checkup after this deals with it."""
         world.consul().restore(self.snapshot)
@@ -64,7 +65,7 @@ class RestoreStore(Restore):
         _engines_back(self.engines, world, lambda: world.consul().holders(NODES))
 
 
-@dataclass(frozen=True)
+@frozen
 class RestoreKeys(Restore):
     """Replace all data in a store in etcd with these ``keys``, except for the registrations of engines. Keys
     that have the right value are left alone."""
@@ -72,7 +73,7 @@ class RestoreKeys(Restore):
     keys: Mapping[str, bytes] = field(repr=False)
     engines: Mapping[str, str] = field(repr=False)
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """Write each key only if its value has not changed since it was read, and repeat that until all are
         right: engines write at the same time. Raises `StoreError` if that never ends. An engine that does not
         come back is only reported."""
@@ -111,7 +112,7 @@ def _rank(key: str) -> tuple[int, str]:
     return next((n for n, prefix in enumerate(order, 1) if key.startswith(prefix)), 0), key
 
 
-def agents_known(host: str, world: World) -> bool:
+def agents_known(host: str, world: StepContext) -> bool:
     """Register agents again that the store knows under an old id, as happens when a server was replaced. The
     progress is shown for ``host``. Returns False if the store does not answer."""
     store = world.consul()
@@ -123,13 +124,15 @@ def agents_known(host: str, world: World) -> bool:
     return False
 
 
-def _engines_back(engines: Mapping[str, str], world: World, read: Callable[[], Collection[str]]) -> None:
+def _engines_back(
+    engines: Mapping[str, str], world: StepContext, read: Callable[[], Collection[str]]
+) -> None:
     for host in await_registered(engines, read, world, REGISTERED_SECONDS):
         world.progress(host, f"warning: the engine is not registered after {REGISTERED_SECONDS:g} s")
 
 
 def await_registered(
-    engines: Mapping[str, str], read: Callable[[], Collection[str]], world: World, seconds: float
+    engines: Mapping[str, str], read: Callable[[], Collection[str]], world: StepContext, seconds: float
 ) -> list[str]:
     """Wait until ``read`` lists the key of each host's engine. Returns the hosts that are still missing."""
     missing = list(engines)

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import ClassVar
 
 from overweave.core.errors import DeadlineExceeded, EngineError
+from overweave.core.frozen import frozen
 from overweave.core.ip import with_port
 from overweave.core.model import MANAGER_PORT, MTU_OPTION
 from overweave.core.printable import one_line
 from overweave.core.protocols import Engine, unless_gone
 from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.facts.swarm.records import INGRESS
-from overweave.remote.undo import Note, call
+from overweave.remote.undo import UndoRecord, call
 
 from .base import HostStep, no_undo, some
+from .context import StepContext
 from .engine_retry import retry, wait_despite
-from .world import World
 
 SECONDS = 30.0
 """An engine answers that a join has timed out after 20 s, and goes on joining in the background."""
@@ -26,7 +26,7 @@ LEAVE_SECONDS = 60.0
 """Enough for four tries: a busy engine gives each of them up after 15 s."""
 
 
-@dataclass(frozen=True)
+@frozen
 class InitSwarm(HostStep):
     """Other hosts reach the manager and its containers at ``address``. ``port`` is that of VXLAN (UDP)."""
 
@@ -38,14 +38,14 @@ class InitSwarm(HostStep):
         pool = f", networks from {self.pool}" if self.pool else ""
         return f"create a swarm at {self.address} (VXLAN on UDP {self.port}{pool})"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         world.engine(self.host).init_swarm(self.address, port=self.port, pool=self.pool)
 
-    def undo(self) -> Note:
-        return Note("engine", call("leave"))
+    def undo(self) -> UndoRecord:
+        return UndoRecord("engine", call("leave"))
 
 
-@dataclass(frozen=True)
+@frozen
 class ResizeIngress(HostStep):
     """``host`` is the only manager of a new swarm. ``mtu`` is the underlay's: engines take 1500 by
     themselves."""
@@ -55,7 +55,7 @@ class ResizeIngress(HostStep):
     def __str__(self) -> str:
         return f"recreate the swarm's network for published ports, with MTU {self.mtu}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         engine = world.engine(self.host)
 
         def is_there() -> bool:
@@ -77,7 +77,7 @@ class ResizeIngress(HostStep):
     undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
 
 
-@dataclass(frozen=True)
+@frozen
 class JoinSwarm(HostStep):
     """``via`` is a manager's host: it is asked for the join token only when this step runs. ``remotes`` are
     the managers' addresses with their ports. For the last three, see `Engine.join_swarm`."""
@@ -95,7 +95,7 @@ class JoinSwarm(HostStep):
         apart = f" (VXLAN at {self.data_path})" if self.data_path not in ("", self.address) else ""
         return f"join the swarm at {at}{apart} as a {'manager' if self.manager else 'worker'}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         engine = world.engine(self.host)
         token = world.engine(self.via).join_token(manager=self.manager)
         late: EngineError | None = None
@@ -122,17 +122,17 @@ class JoinSwarm(HostStep):
         except DeadlineExceeded as e:
             raise late or e from None
 
-    def undo(self) -> Note:
-        return Note("engine", call("leave", "wait"))
+    def undo(self) -> UndoRecord:
+        return UndoRecord("engine", call("leave", "wait"))
 
-    def undo_elsewhere(self) -> tuple[str, Note]:
+    def undo_elsewhere(self) -> tuple[str, UndoRecord]:
         """The host on which a swarm was created leaves last. Engines that leave at the same time may not hear
         each other, and then keep listening on the gossip port ("timeout waiting for leave broadcast", 26.1).
         """
-        return self.via, Note("engine", call(f"forget {shlex.quote(self.address)}"))
+        return self.via, UndoRecord("engine", call(f"forget {shlex.quote(self.address)}"))
 
 
-@dataclass(frozen=True)
+@frozen
 class ChangeRole(HostStep):
     """``host`` is a manager's, and ``node`` the id of the node that it promotes or demotes."""
 
@@ -143,7 +143,7 @@ class ChangeRole(HostStep):
     def __str__(self) -> str:
         return f"make {self.name} a {'manager' if self.manager else 'worker'} of the swarm"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """The node is read again if somebody else has changed it in the meantime. A manager that was just
         promoted does not answer for a moment ("Manager is being prepared", measured)."""
         engine = world.engine(self.host)
@@ -164,7 +164,7 @@ class ChangeRole(HostStep):
     undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
 
 
-@dataclass(frozen=True)
+@frozen
 class LabelNode(HostStep):
     """Give the node of ``host`` these labels. ``via`` is a manager's host."""
 
@@ -174,7 +174,7 @@ class LabelNode(HostStep):
     def __str__(self) -> str:
         return f"label its node: {some(one_line(key, 60) for key in self.labels)}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         manager, id_ = world.engine(self.via), swarm.member(world.engine(self.host)).node
 
         def label() -> None:
@@ -188,14 +188,14 @@ class LabelNode(HostStep):
     undo = no_undo("the same command goes on with the move")
 
 
-@dataclass(frozen=True)
+@frozen
 class LeaveSwarm(HostStep):
     destructive: ClassVar[bool] = True
 
     def __str__(self) -> str:
         return "leave the swarm"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """A busy engine answers "context deadline exceeded", goes on stopping its part of the swarm in the
         background, and is out after another call (moby#35337). If it is out already, the call does
         nothing."""
@@ -209,7 +209,7 @@ class LeaveSwarm(HostStep):
     undo = no_undo("the next run goes on with the removal")
 
 
-@dataclass(frozen=True)
+@frozen
 class RemoveNode(HostStep):
     """``host`` is a manager's."""
 
@@ -220,13 +220,13 @@ class RemoveNode(HostStep):
     def __str__(self) -> str:
         return f"remove the node {self.name} ({self.node[:12]}) from the swarm"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         world.engine(self.host).remove_node(self.node)
 
     undo = no_undo("the next run goes on with the removal")
 
 
-@dataclass(frozen=True)
+@frozen
 class TakeOverSwarm(HostStep):
     """``host`` is a manager's whose swarm has lost its leader. It keeps its addresses and its port."""
 
@@ -238,7 +238,7 @@ class TakeOverSwarm(HostStep):
     def __str__(self) -> str:
         return "make its engine the only manager of the swarm (--force-new-cluster)"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         engine = world.engine(self.host)
         if not swarm.member(engine).there:
             raise EngineError(

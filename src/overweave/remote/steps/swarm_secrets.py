@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 
 from overweave.core.command import Secret, change_script
 from overweave.core.errors import EngineError
+from overweave.core.frozen import frozen
 from overweave.core.protocols import Engine, Json
 from overweave.remote.facts import boot_unit
 from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.facts.swarm.nodes import Cluster, SwarmFacts
 
 from .base import HostStep, no_undo, some
+from .context import StepContext
 from .swarm import SECONDS, gather_if_led, unless_outdated
-from .world import World
 
 FINISH = """\
 if systemctl --quiet is-enabled "$1" 2> /dev/null; then systemctl --no-block restart "$1"; fi
@@ -24,8 +25,8 @@ CA_SECONDS = 120.0
 """Managers renew the certificates of 30 nodes at a time, and check every 3 s (swarmkit)."""
 
 
-@dataclass(frozen=True)
-class RenewAuthority(HostStep):
+@frozen
+class RenewCa(HostStep):
     """``host`` is a manager's, in a swarm of so many ``nodes``."""
 
     nodes: int
@@ -33,7 +34,7 @@ class RenewAuthority(HostStep):
     def __str__(self) -> str:
         return f"renew the swarm's certificate authority, and the certificates of its {self.nodes} nodes"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         """If a renewal is already under way, wait for that one: a second one would be of no use."""
         engine = world.engine(self.host)
         before = swarm.gather_nodes(engine)
@@ -69,20 +70,20 @@ class RenewAuthority(HostStep):
     undo = no_undo("the former secret is no longer trusted")
 
 
-@dataclass(frozen=True)
+@frozen
 class RenewJoinTokens(HostStep):
     """``host`` is a manager's."""
 
     def __str__(self) -> str:
         return "renew the swarm's join tokens"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         _change(world.engine(self.host), lambda cluster: dict(cluster.spec), world, join_tokens=True)
 
     undo = no_undo("the former secret is no longer trusted")
 
 
-@dataclass(frozen=True)
+@frozen
 class ChangeAutolock(HostStep):
     """``host`` is a manager's. ``on``: all managers wait for the unlock key when they start."""
 
@@ -93,26 +94,26 @@ class ChangeAutolock(HostStep):
             return "lock the swarm's managers: when they start, they wait for the unlock key"
         return "let the swarm's managers start without an unlock key"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         _change(world.engine(self.host), lambda cluster: _with_autolock(cluster, on=self.on), world)
 
     undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
 
 
-@dataclass(frozen=True)
+@frozen
 class RenewUnlockKey(HostStep):
     """``host`` is a manager's."""
 
     def __str__(self) -> str:
         return "renew the swarm's unlock key"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         _change(world.engine(self.host), lambda cluster: dict(cluster.spec), world, unlock_key=True)
 
     undo = no_undo("the former secret is no longer trusted")
 
 
-@dataclass(frozen=True)
+@frozen
 class UnlockSwarm(HostStep):
     """Unlock a manager with a saved ``key``, or with the key of the manager on the host ``via``, which is
     asked for it only when this step runs."""
@@ -123,7 +124,7 @@ class UnlockSwarm(HostStep):
     def __str__(self) -> str:
         return f"unlock its manager with {f'the key from {self.via}' if self.via else 'the saved key'}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         engine = world.engine(self.host)
         if swarm.member(engine).state != swarm.LOCKED:
             return
@@ -151,7 +152,7 @@ def _with_autolock(cluster: Cluster, *, on: bool) -> Mapping[str, Json]:
 
 
 def _change(
-    engine: Engine, new_spec: Callable[[Cluster], Mapping[str, Json]], world: World, **renew: bool
+    engine: Engine, new_spec: Callable[[Cluster], Mapping[str, Json]], world: StepContext, **renew: bool
 ) -> SwarmFacts:
     """Change the swarm's specification. It is read again if somebody else changes it in the meantime. Returns
     the facts from before the change."""

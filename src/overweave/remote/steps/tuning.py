@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from overweave.core.command import change_script
+from overweave.core.frozen import frozen
 
+from .context import StepContext
 from .files import InstallUnit
-from .world import World
 
 START = """\
 since=$(date +%s)
@@ -17,7 +16,7 @@ exit 1
 """
 
 
-@dataclass(frozen=True)
+@frozen
 class TuneLink(InstallUnit):
     """Install a unit that runs ``command``, and start it. When it stops, it restores the former settings, so
     whatever removes a unit also rolls this step back."""
@@ -27,6 +26,6 @@ class TuneLink(InstallUnit):
     def __str__(self) -> str:
         return f"run `{self.command}`, now and at each boot ({self.unit})"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         super().run(world)
         world.do(self.host, change_script(START, self.unit))

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from overweave.core.command import change_script
+from overweave.core.frozen import frozen
 from overweave.core.render import script
 from overweave.remote.facts.tunnel import CLOSED, CONFIG, FOLDER, GUARD, GUARD_UNIT, UNIT
 from overweave.remote.facts.tunnel_files import parse_settings
-from overweave.remote.undo import Note, write_back
+from overweave.remote.undo import UndoRecord, write_back
 
 from .base import HostStep, no_undo, some
+from .context import StepContext
 from .files import ENABLE_UNIT
-from .world import World
 
 ENABLE_GUARD = f"systemctl --quiet enable {GUARD_UNIT}\n"
 TRY_GUARD = f"""\
@@ -42,7 +43,7 @@ echo "$@" > "$file.new" && mv "$file.new" "$file" && exec sh "$guard" up
 RELOAD_TUNNEL = f"! systemctl --quiet is-active {UNIT} || systemctl reload {UNIT}\n"
 
 
-@dataclass(frozen=True)
+@frozen
 class InstallTunnel(HostStep):
     """Install the unit of the tunnel with its ``files`` (text by path), and start it. It makes the host's key
     if there is none. ``previous`` are the files that exist now."""
@@ -57,34 +58,34 @@ class InstallTunnel(HostStep):
             return f"start the encrypted tunnel{at} again"
         return f"{'change' if self.previous else 'install'} the encrypted tunnel{at}"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         words = (word for file in self.files.items() for word in file)
         world.do(self.host, change_script(ENABLE_UNIT + TRY_GUARD + START + ENABLE_GUARD, UNIT, *words))
 
-    def undo(self) -> Note:
+    def undo(self) -> UndoRecord:
         if not self.previous:
             remove = f"sh -s {shlex.join((UNIT, FOLDER))} <<'END'\n{script('tunnel-remove.sh')}END\n"
-            return Note("last", remove)
+            return UndoRecord("last", remove)
         # An engine that restarts needs the tunnel as it was. Its scripts stay: those of an earlier
         # version would not know the guard that these have written.
         settings = {path: text for path, text in self.previous.items() if path == CONFIG}
-        return Note("service", write_back(settings) + RELOAD_TUNNEL)
+        return UndoRecord("service", write_back(settings) + RELOAD_TUNNEL)
 
 
-@dataclass(frozen=True)
+@frozen
 class RemoveTunnel(HostStep):
     """Remove the unit of the tunnel, with its keys."""
 
     def __str__(self) -> str:
         return "remove the encrypted tunnel"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         world.do(self.host, change_script(script("tunnel-remove.sh"), UNIT, FOLDER))
 
     undo = no_undo("the next run goes on with the removal")
 
 
-@dataclass(frozen=True)
+@frozen
 class ClosePorts(HostStep):
     """Let these ``ports``, as in ``udp/4789``, in by the tunnel alone. ``previous`` are those of now."""
 
@@ -96,10 +97,10 @@ class ClosePorts(HostStep):
             return "accept the overlay's ports outside of the tunnel again"
         return f"accept {some(tuple(port.replace('/', ' ') for port in self.ports))} only from the tunnel"
 
-    def run(self, world: World) -> None:
+    def run(self, world: StepContext) -> None:
         world.do(self.host, change_script(CLOSE, CLOSED, GUARD, *self.ports))
 
-    def undo(self) -> Note:
+    def undo(self) -> UndoRecord:
         if self.previous:
-            return Note("last", write_back({CLOSED: " ".join(self.previous)}) + RELOAD_TUNNEL)
-        return Note("last", f"[ ! -e {GUARD} ] || sh {GUARD} down\nrm -f {CLOSED}\n" + RELOAD_TUNNEL)
+            return UndoRecord("last", write_back({CLOSED: " ".join(self.previous)}) + RELOAD_TUNNEL)
+        return UndoRecord("last", f"[ ! -e {GUARD} ] || sh {GUARD} down\nrm -f {CLOSED}\n" + RELOAD_TUNNEL)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any
 
+from overweave.core.frozen import frozen
 from overweave.core.model import OWN_LOG, SPEC_LABEL, spec_digest
 
 FOLDER = "/etc/overweave"
@@ -15,7 +15,7 @@ TLS = f"{FOLDER}/tls.pem"
 LOOPBACK = "127.0.0.1"
 
 
-@dataclass(frozen=True)
+@frozen
 class Listener:
     """A port that the store listens on.
 

@@ -15,7 +15,7 @@ from overweave.core.errors import Refused
 from overweave.core.model import Batch
 from overweave.overlay.converge import ROUNDS
 from overweave.overlay.plan import plan_deployment
-from overweave.remote.certificates import issued_by, new_authority, parse_certificate
+from overweave.remote.certificates import issued_by, new_ca, parse_certificate
 from overweave.remote.steps import GrantAccess, RestartEngine, RunContainer, WriteSecret
 from overweave.remote.stores.consul import SECRETS, TLS
 
@@ -74,7 +74,7 @@ def knows(site, one, other, *, read=None):
 
 def rotated(site, batch=None):
     """Hosts that restart, by round. After every stage all agents know each other, and engines the store."""
-    site.taking_over = new_authority(NOW + timedelta(minutes=1))
+    site.taking_over = new_ca(NOW + timedelta(minutes=1))
     names = site.fleet.names
     read = {name: held(site, name) for name in names}
     rounds = []
@@ -114,7 +114,7 @@ def test_with_https_on_loopback_each_engine_restarts_with_its_agents_new_certifi
 
 def test_one_that_was_broken_off_is_gone_on_with_by_a_deployment():
     site = deployed()
-    site.taking_over = new_authority(NOW + timedelta(minutes=1))
+    site.taking_over = new_ca(NOW + timedelta(minutes=1))
     new = site.taking_over.certificate
     for step in plan_deployment(site.facts()).steps[:2]:
         site._do(step)

@@ -17,8 +17,8 @@ from overweave.backends.cluster_store.store_status import (
 from overweave.cli.report import store_data, store_text
 from overweave.remote.facts.store import etcd
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.consul import Agent, Lease, Member, Peer, Raft
-from overweave.remote.facts.store.etcd_keys import Kept, Keys
+from overweave.remote.facts.store.consul import Agent, ConsulMember, Lease, Peer, Raft
+from overweave.remote.facts.store.etcd_keys import Keys, StoredKey
 
 NID = "8a3fc0d1e2" * 6 + "abcd"
 NAMES = ("host1", "host2", "host3")
@@ -38,7 +38,7 @@ TREE = {
 
 
 def member(name, state="alive", *, server=True):
-    return Member(name, f"10.0.0.{name[-1]}", state, server, f"id-{name}", "1.15.4")
+    return ConsulMember(name, f"10.0.0.{name[-1]}", state, server, f"id-{name}", "1.15.4")
 
 
 def agent(name, raft):
@@ -146,7 +146,7 @@ def test_an_engine_that_is_none_of_the_fleet_is_shown_and_is_no_fault():
 def served(name, **changes):
     """A server of etcd, and what it says of itself."""
     leads = name == "host1"
-    member = etcd.Member(f"id-{name}", name, f"10.0.0.{name[-1]}:2380", f"10.0.0.{name[-1]}")
+    member = etcd.EtcdMember(f"id-{name}", name, f"10.0.0.{name[-1]}:2380", f"10.0.0.{name[-1]}")
     told = etcd.ServerState(member.id, "Leader" if leads else "Follower", "id-host1", True, "3.4.23", 2, 90)
     return member, replace(told, **changes)
 
@@ -158,8 +158,11 @@ IN_ETCD = EtcdAnswers(
     keys=Keys(
         81,
         {
-            **{key.strip("/"): Kept(its.decode(), 7, 7, None) for key, its in TREE.items()},
-            **{f"docker/nodes/10.0.0.{n}:2376": Kept(f"10.0.0.{n}:2376", 80, 80, 15 + n) for n in (1, 2, 3)},
+            **{key.strip("/"): StoredKey(its.decode(), 7, 7, None) for key, its in TREE.items()},
+            **{
+                f"docker/nodes/10.0.0.{n}:2376": StoredKey(f"10.0.0.{n}:2376", 80, 80, 15 + n)
+                for n in (1, 2, 3)
+            },
         },
     ),
     engines=HEALTHY.engines,

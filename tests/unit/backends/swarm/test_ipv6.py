@@ -14,7 +14,7 @@ from overweave.overlay.addresses import underlay_addresses
 from overweave.overlay.network import network_spec
 from overweave.overlay.preflight.path_quality import room_for_ipv6
 from overweave.remote.facts.interfaces import Interface
-from overweave.remote.facts.swarm.nodes import Member
+from overweave.remote.facts.swarm.nodes import SwarmMembership
 from overweave.remote.steps import JoinSwarm
 
 
@@ -35,7 +35,7 @@ def swarm(version="28.5.2", advertise=None):
 def test_a_host_joins_at_its_ipv6_address():
     (step,) = (step for step in deployment(swarm()).steps if isinstance(step, JoinSwarm))
     assert (step.address, step.data_path, step.remotes) == ("fd00::2", "fd00::2", ("[fd00::1]:2377",))
-    assert Member(remotes=step.remotes).managers == {"fd00::1": 2377}
+    assert SwarmMembership(remotes=step.remotes).managers == {"fd00::1": 2377}
 
 
 def test_the_overlay_leaves_room_for_the_longer_header_and_ingress_is_named():

@@ -10,7 +10,7 @@ from tests.golden.test_plans import deployed
 
 from overweave.backends.swarm.nodes import foreign_nodes, hosts_by_node, lost_nodes
 from overweave.remote.facts.absent import Absent
-from overweave.remote.facts.swarm.nodes import Member, SwarmFacts
+from overweave.remote.facts.swarm.nodes import SwarmFacts, SwarmMembership
 
 
 def facts(*, names=("host1", "host2"), **changes):
@@ -48,7 +48,7 @@ def test_what_a_host_was_before_is_known_by_its_name_and_address(changes, is_sta
 def test_a_host_that_is_locked_is_the_node_at_its_address():
     found = facts(address="10.0.0.99", name="elsewhere")
     host = found.hosts["host2"]
-    locked = replace(host, engine=replace(host.engine, member=Member(state="locked")))
+    locked = replace(host, engine=replace(host.engine, member=SwarmMembership(state="locked")))
     assert hosts_by_node(replace(found, hosts={**found.hosts, "host2": locked})) == {
         "n1": "host1",
         "n2": "host2",
@@ -57,4 +57,4 @@ def test_a_host_that_is_locked_is_the_node_at_its_address():
 
 def test_a_host_without_an_engine_is_in_no_swarm():
     host = Site(inventory_of(1)).facts().hosts["host1"]
-    assert replace(host, engine=Absent("no Docker")).member == Member()
+    assert replace(host, engine=Absent("no Docker")).member == SwarmMembership()

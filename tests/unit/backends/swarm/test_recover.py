@@ -11,7 +11,7 @@ from tests.golden.test_plans import deployed
 from overweave.backends.swarm import lost_quorum
 from overweave.core.findings import Severity
 from overweave.remote.facts.absent import Absent
-from overweave.remote.facts.swarm.nodes import Member, SwarmFacts
+from overweave.remote.facts.swarm.nodes import SwarmFacts, SwarmMembership
 
 ALL = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
 GONE = ("10.0.0.12", "10.0.0.13")
@@ -185,4 +185,4 @@ def test_hosts_without_an_engine_are_no_survivors():
     facts = site.facts()
     host = replace(facts.hosts["host1"], engine=Absent("Docker is not installed"))
     assert lost_quorum.survivors(replace(facts, hosts={"host1": host})) == {}
-    assert Member().remotes == ()
+    assert SwarmMembership().remotes == ()

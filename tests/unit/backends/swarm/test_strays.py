@@ -10,7 +10,7 @@ from tests.unit.backends.swarm.test_endpoints import SWARM, with_host
 from overweave.backends.swarm.rejoin import make_note
 from overweave.backends.swarm.strays import Kind, strays
 from overweave.core.errors import Refused
-from overweave.remote.facts.swarm.nodes import Member
+from overweave.remote.facts.swarm.nodes import SwarmMembership
 
 
 @pytest.fixture
@@ -28,12 +28,12 @@ def kinds(facts):
 
 def test_only_a_host_that_was_deployed_has_left(facts):
     assert kinds(facts) == []
-    assert kinds(as_member(facts, Member())) == [("host2", Kind.LEFT, ["n2"])]
-    assert kinds(as_member(facts, Member(), before=None)) == []
+    assert kinds(as_member(facts, SwarmMembership())) == [("host2", Kind.LEFT, ["n2"])]
+    assert kinds(as_member(facts, SwarmMembership(), before=None)) == []
 
 
 def test_a_node_of_another_swarm_is_left_there(facts):
-    unknown = Member("active", "other", "10.0.0.12", remotes=("10.9.9.9:2377",))
+    unknown = SwarmMembership("active", "other", "10.0.0.12", remotes=("10.9.9.9:2377",))
     assert kinds(as_member(facts, unknown)) == []
     removed = replace(unknown, remotes=("10.0.0.11:2377",))
     assert kinds(as_member(facts, removed)) == [("host2", Kind.CUT_OFF, [])]

@@ -14,7 +14,7 @@ from overweave.core.errors import UsageError
 from overweave.core.findings import warning
 from overweave.overlay.doctor.fault import Checkup
 from overweave.overlay.doctor.plan import plan_repair
-from overweave.remote.apply.world import Done
+from overweave.remote.apply.fleet_context import Done
 
 
 def checkup(overlay):

@@ -9,7 +9,7 @@ from tests.unit.backends.swarm.services.test_matrix import proof
 
 from overweave.backends.swarm.services.matrix import MESH_PORT, VIRTUAL
 from overweave.cli.report import services_data, services_text, text
-from overweave.overlay.knock_verdicts import NotChecked
+from overweave.overlay.syn_verdicts import NotChecked
 
 TOLD = """\
 from  round robin  virtual address  host port  mesh port

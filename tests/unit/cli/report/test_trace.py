@@ -23,15 +23,15 @@ from tests.unit.networks.trace.test_build import DEAD, OK, SMALL, bridged, rows,
 
 from overweave.cli.report import trace_data, trace_svg, trace_text
 from overweave.cli.report.terminal import SafeConsole
-from overweave.networks.trace.build import network_of, way, with_capture, with_echoes
+from overweave.networks.trace.build import network_of, trace_path, with_capture, with_echoes
 from overweave.networks.trace.capture import Capture
 from overweave.networks.trace.common_network import common
 from overweave.networks.trace.echo import Count, Echo
 from overweave.networks.trace.model import Trace
 from overweave.remote.facts.containers import Endpoint
-from overweave.remote.facts.namespaces import Forwarding
+from overweave.remote.facts.namespaces import FdbEntry
 
-WRONG = rows(1, forwarding=(Forwarding(mac(2), "vxlan0", "10.0.0.3", True),))
+WRONG = rows(1, forwarding=(FdbEntry(mac(2), "vxlan0", "10.0.0.3", True),))
 BROKEN = traced(DEAD, DEAD, first=side(1, overlay=WRONG))
 SVG = "{http://www.w3.org/2000/svg}"
 
@@ -237,8 +237,8 @@ def test_nothing_is_drawn_over_another_or_outside():
         "b",
         "bridge",
         "bridge",
-        way(first, second, network, known={}),
-        way(second, first, network, known={}),
+        trace_path(first, second, network, known={}),
+        trace_path(second, first, network, known={}),
     )
     for result in (traced(), BROKEN, with_echoes(one, OK, OK)):
         _, root = drawn(result)
@@ -260,7 +260,9 @@ def test_names_of_a_host_are_no_markup():
     evil = "<script>alert(1)</script>&\x1b[31m\n"
     space = replace(overlay(1), name=f"1-{evil}")
     first = end(1, side(1, overlay=space), name=evil)
-    made = Trace(f"{evil} on host1", "db", "n", "overlay", way(first, end(2), OVERLAY, known=KNOWN), None)
+    made = Trace(
+        f"{evil} on host1", "db", "n", "overlay", trace_path(first, end(2), OVERLAY, known=KNOWN), None
+    )
     text, root = drawn(made)
     assert "<script" not in text
     assert "\x1b" not in text
@@ -279,7 +281,12 @@ def test_an_end_without_an_address_is_still_drawn():
     its = Endpoint("overweave", "x", "", "10.211.0.1", 0, "", "")
     first = end(1, side(1, overlay=None, own=None, sandboxes={}), endpoints=(its,))
     made = Trace(
-        "a", "b", "n", "overlay", way(first, end(2), OVERLAY, known={}), way(end(2), first, OVERLAY, known={})
+        "a",
+        "b",
+        "n",
+        "overlay",
+        trace_path(first, end(2), OVERLAY, known={}),
+        trace_path(end(2), first, OVERLAY, known={}),
     )
     drawn(made)
     printed(made)

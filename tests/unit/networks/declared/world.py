@@ -15,7 +15,7 @@ from overweave.networks.declared.plan import reconcile
 from overweave.networks.declared.removal import departing, removal
 from overweave.remote.facts import declared_networks
 from overweave.remote.facts.containers import ContainerFact, Endpoint
-from overweave.remote.facts.declared_networks import HostNotes
+from overweave.remote.facts.declared_networks import DeclaredState
 from overweave.remote.facts.engine import parse_network
 from overweave.remote.facts.networks import HostNetworks, NetworkSeen
 from overweave.remote.steps import (
@@ -39,7 +39,7 @@ class World:
         self.wanted = networks
         self.networks = {name: {} for name in self.names}
         self.containers = {name: {} for name in self.names}
-        self.notes = dict.fromkeys(self.names, HostNotes())
+        self.notes = dict.fromkeys(self.names, DeclaredState())
         self.parents = {
             name: Parents({"lo": Parent("lo", True, 65536), "eth0": Parent("eth0", True, 1500)})
             for name in self.names

@@ -8,7 +8,7 @@ from overweave.networks.trace.ends import End
 from overweave.networks.trace.facts import RouteTo, Side
 from overweave.networks.trace.model import Network
 from overweave.remote.facts.containers import ContainerFact, Endpoint
-from overweave.remote.facts.namespaces import Forwarding, Link, Namespace, Neighbour, Route
+from overweave.remote.facts.namespaces import FdbEntry, Link, Namespace, Neighbour, Route
 
 ID = "df8f31cc76dead81670f9d98fe92fcdff1f7eb4d9c5ee23d09d1ab8c6636401f"
 OVERLAY = Network("overweave", ID, "overlay")
@@ -78,7 +78,7 @@ def overlay(n):
         2000 + n,
         links,
         [Neighbour(f"10.211.0.{other}", mac(other), "vxlan0", True)],
-        [Forwarding(mac(other), "vxlan0", f"10.0.0.{other}", True)],
+        [FdbEntry(mac(other), "vxlan0", f"10.0.0.{other}", True)],
     )
 
 

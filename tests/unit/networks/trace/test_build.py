@@ -26,7 +26,7 @@ from overweave.networks.trace.build import (
     network_of,
     places,
     size_of,
-    way,
+    trace_path,
     with_capture,
     with_echoes,
 )
@@ -37,7 +37,7 @@ from overweave.networks.trace.facts import RouteTo, Side
 from overweave.networks.trace.model import Kind, Network, Trace
 from overweave.remote.facts import firewall
 from overweave.remote.facts.containers import Endpoint
-from overweave.remote.facts.namespaces import Forwarding, Neighbour
+from overweave.remote.facts.namespaces import FdbEntry, Neighbour
 from overweave.remote.firewall.remedy import UNTIL_REBOOT
 
 OK = Echo(Count(3, 3, 0.1), Count(1, 1, 0.1), 1450)
@@ -49,7 +49,7 @@ WEB = "nsenter --net=/proc/101/ns/net"
 
 
 def there(first=None, second=None):
-    return way(first or end(1), second or end(2), OVERLAY, known=KNOWN)
+    return trace_path(first or end(1), second or end(2), OVERLAY, known=KNOWN)
 
 
 def problems(found):
@@ -201,13 +201,13 @@ FAULTS = {
         f"`{HERE} bridge fdb replace {mac(2)} dev vxlan0 dst 10.0.0.2 self permanent` on host1",
     ),
     "a forwarding row that was learned": (
-        lambda: here(overlay=rows(1, forwarding=(Forwarding(mac(2), "vxlan0", "10.0.0.2", False),))),
+        lambda: here(overlay=rows(1, forwarding=(FdbEntry(mac(2), "vxlan0", "10.0.0.2", False),))),
         (Kind.FORWARDING, "host1"),
         "the entry was learned from a packet and expires after minutes; the engine made none",
         f"`{HERE} bridge fdb replace {mac(2)} dev vxlan0 dst 10.0.0.2 self permanent` on host1",
     ),
     "a wrong forwarding row": (
-        lambda: here(overlay=rows(1, forwarding=(Forwarding(mac(2), "vxlan0", "10.0.0.3", True),))),
+        lambda: here(overlay=rows(1, forwarding=(FdbEntry(mac(2), "vxlan0", "10.0.0.3", True),))),
         (Kind.FORWARDING, "host1"),
         "the entry points to 10.0.0.3 (host3), but db is on host2 (10.0.0.2)",
         f"`{HERE} bridge fdb replace {mac(2)} dev vxlan0 dst 10.0.0.2 self permanent` on host1",
@@ -217,8 +217,8 @@ FAULTS = {
             overlay=rows(
                 1,
                 forwarding=(
-                    Forwarding(mac(2), "vxlan0", "10.9.9.9", False),
-                    Forwarding(mac(2), "vxlan0", "10.0.0.2", True),
+                    FdbEntry(mac(2), "vxlan0", "10.9.9.9", False),
+                    FdbEntry(mac(2), "vxlan0", "10.0.0.2", True),
                 ),
             )
         ),
@@ -263,7 +263,7 @@ FAULTS = {
                 side(
                     1,
                     routes={"10.0.9.9": RouteTo("eth0", "10.0.0.254", "10.0.0.1")},
-                    overlay=rows(1, forwarding=(Forwarding(mac(2), "vxlan0", "10.0.9.9", True),)),
+                    overlay=rows(1, forwarding=(FdbEntry(mac(2), "vxlan0", "10.0.9.9", True),)),
                 ),
             ),
             second=end(2, side(2, vtep="10.0.9.9")),
@@ -334,7 +334,7 @@ def test_a_rule_that_drops_vxlan_is_at_the_card_of_its_host(n, rule, told, fix):
         )
     ]
     # The other way round it drops nothing.
-    back = way(end(2), end(1, side(1, **changed)), OVERLAY, known=KNOWN)
+    back = trace_path(end(2), end(1, side(1, **changed)), OVERLAY, known=KNOWN)
     assert n == 2 or problems(back) == []
 
 
@@ -385,7 +385,7 @@ def test_on_one_host_there_is_a_bridge_and_nothing_else():
     first, second = bridged()
     network = network_of(first, second)
     assert network == Network("bridge", "b" * 64, "bridge")
-    found = way(first, second, network, known={})
+    found = trace_path(first, second, network, known={})
     assert [h.name for h in found.hops] == ["web", "eth0", "veth1", "docker0", "veth2", "eth0", "db"]
     assert problems(found) == []
     assert network_of(end(1), end(2)) == OVERLAY
@@ -394,7 +394,7 @@ def test_on_one_host_there_is_a_bridge_and_nothing_else():
 def test_a_network_that_keeps_its_containers_apart():
     rule = "-A FORWARD -i docker0 -o docker0 -j DROP"
     first, second = bridged(rules=rule)
-    found = way(first, second, network_of(first, second), known={})
+    found = trace_path(first, second, network_of(first, second), known={})
     ((kind, _, seen, _),) = problems(found)
     assert kind is Kind.BRIDGE
     assert (
@@ -404,7 +404,7 @@ def test_a_network_that_keeps_its_containers_apart():
 
 def test_the_rule_that_keeps_other_networks_out_is_no_problem():
     first, second = bridged(rules="-A FORWARD ! -i docker0 -o docker0 -j DROP")
-    assert problems(way(first, second, network_of(first, second), known={})) == []
+    assert problems(trace_path(first, second, network_of(first, second), known={})) == []
 
 
 def test_a_macvlan_is_told_by_what_its_interface_is():
@@ -427,8 +427,8 @@ def traced(echo_there=OK, echo_back=OK, **sides):
         "db on host2",
         "overweave",
         "overlay",
-        way(first, second, OVERLAY, known=KNOWN),
-        way(second, first, OVERLAY, known=KNOWN),
+        trace_path(first, second, OVERLAY, known=KNOWN),
+        trace_path(second, first, OVERLAY, known=KNOWN),
     )
     return with_echoes(made, echo_there, echo_back)
 
@@ -547,7 +547,7 @@ def test_what_was_not_watched_is_told_and_blamed_for_nothing():
 
 
 def test_a_capture_does_not_blame_a_second_hop_where_the_reading_has_found_one():
-    wrong = rows(1, forwarding=(Forwarding(mac(2), "vxlan0", "10.0.0.3", True),))
+    wrong = rows(1, forwarding=(FdbEntry(mac(2), "vxlan0", "10.0.0.3", True),))
     trace = traced(DEAD, DEAD, first=side(1, overlay=wrong))
     found = with_capture(trace, Capture(tuple(sights(trace, requests=4, replies=0))), 4789)
     assert sum(len(h.problems) for h in found.there.hops) == 1

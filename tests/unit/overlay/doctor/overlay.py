@@ -11,7 +11,7 @@ from tests.golden.test_plans import deployed
 from overweave.overlay.doctor.checks import faults
 from overweave.remote.facts.attachments import Attachment
 from overweave.remote.facts.live import HostLive, Live
-from overweave.remote.facts.namespaces import Forwarding, Link, Namespace, Neighbour
+from overweave.remote.facts.namespaces import FdbEntry, Link, Namespace, Neighbour
 from overweave.remote.facts.store import address_mask
 from overweave.remote.facts.store import records as store_records
 
@@ -83,7 +83,7 @@ def neighbour(number, **changes):
 
 
 def forwarding(number, **changes):
-    return replace(Forwarding(mac(number), "vxlan0", vtep(number), True), **changes)
+    return replace(FdbEntry(mac(number), "vxlan0", vtep(number), True), **changes)
 
 
 def space(number):

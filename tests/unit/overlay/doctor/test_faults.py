@@ -35,13 +35,13 @@ from overweave.remote.facts.store import records as store_records
 from overweave.remote.facts.store.backups import parse_name
 from overweave.remote.steps import (
     DisconnectEndpoint,
+    FdbRepair,
     HoldAddresses,
     JoinGossip,
-    MendRows,
     RejoinNetwork,
     RemoveVxlan,
+    RepairFdb,
     RestartEngine,
-    Row,
 )
 
 SAVED = "20261122T052555Z-index121-consul1.8.7.snap"
@@ -142,7 +142,7 @@ def test_rows_that_are_the_kernels_own_are_no_fault(overlay):
     assert overlay.told() == []
 
 
-ROW2 = (Row(address(2), mac(2), vtep(2)),)
+ROW2 = (FdbRepair(address(2), mac(2), vtep(2)),)
 
 
 @pytest.mark.parametrize(
@@ -191,7 +191,7 @@ def test_a_row_that_misleads_is_told_with_the_row_that_it_should_be(overlay, cha
     its = fault.finding
     assert (its.check, its.host, its.seen) == (check, "host1", seen)
     assert its.severity == "error"
-    assert fault.remedies == (MendRows("host1", seen, "overweave", SPACE, "vxlan0", *mends),)
+    assert fault.remedies == (RepairFdb("host1", seen, "overweave", SPACE, "vxlan0", *mends),)
 
 
 @pytest.mark.parametrize(
@@ -245,7 +245,7 @@ def test_a_split_gossip_is_one_fault_that_brings_the_rows_with_it(overlay):
     join, at1, at3 = fault.remedies
     assert isinstance(join, JoinGossip)
     assert join.addresses == {f"host{n}": vtep(n) for n in (1, 2, 3)}
-    assert (at1.host, at1.write) == ("host1", (Row(address(3), mac(3), vtep(3)),))
+    assert (at1.host, at1.write) == ("host1", (FdbRepair(address(3), mac(3), vtep(3)),))
     assert (at3.host, [row.vtep for row in at3.write]) == ("host3", [vtep(1), vtep(2)])
 
 
@@ -538,7 +538,7 @@ def test_rows_that_are_not_there_are_a_note_and_are_written(overlay):
         "its engine asks the others at the first packet, and one that was late in the gossip does not answer"
     )
     (step,) = fault.remedies
-    assert step.write == (Row(address(2), mac(2), vtep(2)), Row(address(3), mac(3), vtep(3)))
+    assert step.write == (FdbRepair(address(2), mac(2), vtep(2)), FdbRepair(address(3), mac(3), vtep(3)))
 
 
 def test_forwarding_rows_that_were_not_read_are_not_judged(overlay):

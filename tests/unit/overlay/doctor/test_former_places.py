@@ -6,7 +6,7 @@ import pytest
 
 from overweave.overlay.doctor.plan import plan_repair
 from overweave.remote.gossip.events import Left
-from overweave.remote.steps import MendRows, TellLeft
+from overweave.remote.steps import AnnounceLeft, RepairFdb
 
 from .overlay import NETWORK, Overlay, address, forwarding, mac, neighbour, vtep
 
@@ -35,7 +35,7 @@ def test_the_engine_is_told_before_the_wrong_entry_is_replaced(endpoint, former)
     assert (wrong[0], cause) == ("rows.vtep", expects(2, f"host{former}"))
     tell, write = plan_repair(overlay.live(), overlay.faults()).steps
     gone = Left(vtep(former), NETWORK, endpoint, address(2), "255.255.0.0", mac(2))
-    assert (tell, type(write)) == (TellLeft("host1", cause[2], vtep(1), (gone,)), MendRows)
+    assert (tell, type(write)) == (AnnounceLeft("host1", cause[2], vtep(1), (gone,)), RepairFdb)
 
 
 def test_it_is_found_where_only_the_kernels_entry_was_replaced():

@@ -25,7 +25,7 @@ from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.plan import by_interruption, plan_repair, steps_for_lost_hosts
 from overweave.remote.facts.namespaces import Namespace
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.steps import HoldAddresses, MendRows, PassGate, RejoinNetwork, RestartEngine, Row
+from overweave.remote.steps import FdbRepair, HoldAddresses, PassGate, RejoinNetwork, RepairFdb, RestartEngine
 
 
 @pytest.fixture
@@ -101,14 +101,14 @@ def test_rows_of_one_namespace_are_mended_in_one_step(overlay):
         forwarding=(forwarding(1, vtep=vtep(3)), forwarding(2, vtep=vtep(3))),
     )
     (step,) = plan(overlay).steps
-    assert step == MendRows(
+    assert step == RepairFdb(
         "host1",
         "3 wrong or missing entries, such as an FDB entry for app-host1 on this host itself (10.211.0.2 on "
         "overweave) leads to 10.0.0.13",
         "overweave",
         SPACE,
         "vxlan0",
-        (Row(address(2), mac(2), vtep(2)), Row(address(3), mac(3), vtep(3))),
+        (FdbRepair(address(2), mac(2), vtep(2)), FdbRepair(address(3), mac(3), vtep(3))),
         (address(1),),
         ((mac(1), vtep(3)), (mac(2), vtep(3))),
     )
@@ -176,7 +176,7 @@ def test_endpoints_of_a_host_that_may_come_back_stay_until_somebody_says_that_it
 
 
 def test_rows_of_two_devices_in_one_namespace_are_two_steps():
-    rows = [MendRows("host1", "", "net", SPACE, f"vxlan{n}", drop_neighbours=(address(n),)) for n in (0, 1)]
+    rows = [RepairFdb("host1", "", "net", SPACE, f"vxlan{n}", drop_neighbours=(address(n),)) for n in (0, 1)]
     fault = Fault(error("rows.stale", ""), tuple(rows))
     site = Overlay()
     assert plan_repair(site.live().with_fleet(site.site.fleet), [fault]).steps == tuple(rows)

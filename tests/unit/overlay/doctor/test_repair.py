@@ -7,10 +7,10 @@ import pytest
 from overweave.core.errors import EngineError, Interrupted, UsageError
 from overweave.overlay.doctor.fault import Checkup
 from overweave.overlay.doctor.repair import repair_in_rounds
-from overweave.remote.steps import MendRows, Plan, RejoinNetwork, Stage, make_plan
+from overweave.remote.steps import Plan, RejoinNetwork, RepairFdb, Stage, make_plan
 
-ROWS = Stage("rows", (MendRows("host1", "rows", "n", "1-a", "vxlan0"),))
-MORE_ROWS = Stage("rows", (MendRows("host2", "rows", "n", "1-a", "vxlan0"),))
+ROWS = Stage("rows", (RepairFdb("host1", "rows", "n", "1-a", "vxlan0"),))
+MORE_ROWS = Stage("rows", (RepairFdb("host2", "rows", "n", "1-a", "vxlan0"),))
 WEB = Stage("new addresses", (RejoinNetwork("host1", "why", "web", "n", "n"),))
 DB = Stage("new addresses", (RejoinNetwork("host1", "why", "db", "n", "n"),))
 NO = UsageError("not confirmed: no")

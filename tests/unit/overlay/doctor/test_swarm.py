@@ -18,7 +18,7 @@ from overweave.overlay.doctor.plan import plan_repair
 from overweave.remote.facts.namespaces import Namespace
 from overweave.remote.facts.store.records import Endpoint
 from overweave.remote.facts.swarm.certificate import NodeCertificate
-from overweave.remote.steps import MendRows, PassGate, RejoinNetwork, RestartEngine, Row
+from overweave.remote.steps import FdbRepair, PassGate, RejoinNetwork, RepairFdb, RestartEngine
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
@@ -330,8 +330,8 @@ def test_rows_are_read_as_with_a_store(overlay):
         )
     ]
     (step,) = plan(overlay).steps
-    assert isinstance(step, MendRows)
-    assert (step.namespace, step.write) == (SPACE, (Row(address(2), mac(2), vtep(2)),))
+    assert isinstance(step, RepairFdb)
+    assert (step.namespace, step.write) == (SPACE, (FdbRepair(address(2), mac(2), vtep(2)),))
 
 
 def test_addresses_of_services_are_nobodys_stale_endpoints(overlay):

@@ -90,13 +90,13 @@ def test_a_host_that_is_called_and_could_call_gets_a_warning():
 def test_rules_that_explain_a_survey_are_its_only_errors():
     facts = ruled(surveyed(), **dict.fromkeys(NAMES, (REPLIES, DROP)))
     assert found(facts) == [(name, Severity.ERROR) for name in NAMES]
-    assert list(tunnel.ways(facts)) == []
-    assert [finding.check for finding in tunnel.ways(ruled(surveyed()))] == ["tunnel.ways"]
+    assert list(tunnel.reachability(facts)) == []
+    assert [finding.check for finding in tunnel.reachability(ruled(surveyed()))] == ["tunnel.ways"]
 
 
 def test_a_rule_of_the_only_possible_relay_explains_the_pairs_behind_it():
     facts = ruled(surveyed(), host1=[DROP])
-    assert (found(facts), list(tunnel.ways(facts))) == ([("host1", Severity.ERROR)], [])
+    assert (found(facts), list(tunnel.reachability(facts))) == ([("host1", Severity.ERROR)], [])
 
 
 def of_relays(facts):

@@ -14,13 +14,13 @@ from overweave.core.model import SPEC_LABEL
 from overweave.overlay.preflight import firewall as firewalls
 from overweave.overlay.preflight.checks import findings
 from overweave.overlay.preflight.kernel import encryption
-from overweave.remote.facts.between.paths import PairFacts, Path, Travel
+from overweave.remote.facts.between.paths import PairFacts, Path, Pings
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.clock import Reading
 from overweave.remote.facts.disks import LOGS, RECORDS, Disk
 from overweave.remote.facts.dns import Names
 from overweave.remote.facts.firewall import Firewall
-from overweave.remote.facts.kernel import Card, Kernel
+from overweave.remote.facts.kernel import Kernel, Nic
 from overweave.remote.facts.machine import Machine
 from overweave.remote.facts.systemd import Service
 from overweave.remote.firewall import iptables
@@ -39,7 +39,7 @@ def tables(rules="", *, policy="ACCEPT", tool=Tool.IPTABLES_NFT):
 
 CLEAN = Machine(
     kernel=Kernel(
-        {"bridge": "", "veth": "", "vxlan": ""}, True, 1024, True, (Card("eth0", "eth0", "e1000", True),)
+        {"bridge": "", "veth": "", "vxlan": ""}, True, 1024, True, (Nic("eth0", "eth0", "e1000", True),)
     ),
     firewall=Firewall(Tool.IPTABLES_NFT, tables()),
     disks=(
@@ -123,10 +123,10 @@ def test_a_kernel_that_can_not_encrypt_matters_to_an_encrypted_network_alone():
         (kernel(forwards=False), "kernel.forwarding", "warning"),
         (kernel(bridge_filter=False), "kernel.br-netfilter", "warning"),
         (kernel(neighbours=8), "kernel.neighbours", "warning"),
-        (kernel(cards=(Card("eth0", "eth0", "vmxnet3", True),)), "kernel.checksums", "warning"),
-        (kernel(cards=(Card("eth0", "eth0", "vmxnet3", None),)), "kernel.checksums", "note"),
-        (kernel(cards=(Card("eth0", "eth0", "virtio_net", True),)), "kernel.checksums", "note"),
-        (kernel(cards=(Card("eth0", "eth0", "bonding", False), Card("eth0", "ens3", "vmxnet3", True))),
+        (kernel(nics=(Nic("eth0", "eth0", "vmxnet3", True),)), "kernel.checksums", "warning"),
+        (kernel(nics=(Nic("eth0", "eth0", "vmxnet3", None),)), "kernel.checksums", "note"),
+        (kernel(nics=(Nic("eth0", "eth0", "virtio_net", True),)), "kernel.checksums", "note"),
+        (kernel(nics=(Nic("eth0", "eth0", "bonding", False), Nic("eth0", "ens3", "vmxnet3", True))),
          "kernel.checksums", "warning"),
         (firewall("-A INPUT -p udp -j DROP"), "firewall.input", "error"),
         (firewall("-A OUTPUT -p tcp --dport 7946 -j DROP"), "firewall.output", "error"),
@@ -164,8 +164,8 @@ def test_a_host_that_is_not(machine, check, severity):
     "machine",
     [
         kernel(forwards=None, neighbours=None),
-        kernel(cards=(Card("eth0", "eth0", "vmxnet3", False), Card("eth1", "eth1", "vmxnet3", True))),
-        kernel(cards=(Card("eth0", "eth0", "veth", True),)),
+        kernel(nics=(Nic("eth0", "eth0", "vmxnet3", False), Nic("eth1", "eth1", "vmxnet3", True))),
+        kernel(nics=(Nic("eth0", "eth0", "veth", True),)),
         firewall("-A INPUT -p tcp --dport 8501 -j DROP"),
         firewall("-A INPUT -s 10.0.0.12/32 -j DROP\n-A INPUT -p tcp --dport 22 -j DROP"),
         replace(CLEAN, firewall=Firewall(None, ())),
@@ -324,7 +324,7 @@ def test_packets_that_were_seen_to_arrive_are_dropped_by_no_rule():
     facts = site.facts()
     closed = firewall("-A INPUT -p udp -j DROP")
     gossip = {Port("udp", 7946): "ok", Port("tcp", 7946): "ok"}
-    lost, came = Path(gossip, vxlan=Travel(3, 0, 0)), Path(gossip, vxlan=Travel(3, 3, 1500))
+    lost, came = Path(gossip, vxlan=Pings(3, 0, 0)), Path(gossip, vxlan=Pings(3, 3, 1500))
 
     def judged(**paths):
         measured = PairFacts(1500, paths={(name, "host2"): path for name, path in paths.items()})

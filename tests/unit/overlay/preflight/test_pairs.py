@@ -16,7 +16,7 @@ from overweave.core.model import SPEC_LABEL
 from overweave.overlay.preflight import checks as everything
 from overweave.overlay.preflight import firewall, path_quality, paths, taken_ports
 from overweave.remote.agent import NO_PYTHON
-from overweave.remote.facts.between.paths import HostEnd, PairFacts, Path, Travel
+from overweave.remote.facts.between.paths import HostEnd, PairFacts, Path, Pings
 from overweave.remote.facts.between.report import Port, Taken
 from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.kernel import Kernel
@@ -25,8 +25,8 @@ from overweave.remote.firewall.rules import Tool
 GOSSIP = (Port("tcp", 7946), Port("udp", 7946))
 STORE = Port("tcp", 8501)
 SPARE = Port("tcp", 8300)
-GOOD = Travel(10, 10, 1500, 0.2)
-INSIDE = Travel(10, 10, 1450, 0.3)
+GOOD = Pings(10, 10, 1500, 0.2)
+INSIDE = Pings(10, 10, 1450, 0.3)
 MODULES = {module.__name__ for module in (taken_ports, paths, path_quality)}
 CHECKS = [ports.of_another_store, *(check for check in everything.CHECKS if check.__module__ in MODULES)]
 
@@ -68,7 +68,7 @@ class Wire:
         return finding
 
 
-NOTHING = Travel(30, 0, 0)
+NOTHING = Pings(30, 0, 0)
 
 
 @pytest.fixture
@@ -239,14 +239,14 @@ def test_echo_requests_that_are_filtered_are_a_note_and_sizes_come_from_vxlan(wi
     finding = wire.only()
     assert brief(finding) == (Severity.NOTE, "pairs.icmp", "", "")
     assert "between any hosts" in finding.seen
-    wire.change(("host1", "host2"), vxlan=Travel(10, 10, 1350, 0.2))
+    wire.change(("host1", "host2"), vxlan=Pings(10, 10, 1350, 0.2))
     mtu, _ = wire.found()
     assert brief(mtu) == (Severity.ERROR, "pairs.mtu", "host1", "host2")
     assert "--mtu 1400" in mtu.fix
 
 
 def test_an_mtu_that_is_too_big_for_a_path(wire):
-    wire.change(("host1", "host2"), underlay=Travel(10, 10, 1400, 0.2), vxlan=Travel(10, 10, 1350, 0.2))
+    wire.change(("host1", "host2"), underlay=Pings(10, 10, 1400, 0.2), vxlan=Pings(10, 10, 1350, 0.2))
     finding = wire.only()
     assert brief(finding) == (Severity.ERROR, "pairs.mtu", "host1", "host2")
     assert finding.seen == (
@@ -259,7 +259,7 @@ def test_an_mtu_that_is_too_big_for_a_path(wire):
 def test_packets_that_are_cut_up_on_the_way_are_a_warning(wire):
     for d in wire.paths:
         if d[1] == "host2":
-            wire.change(d, underlay=Travel(10, 10, 1420, 0.2))
+            wire.change(d, underlay=Pings(10, 10, 1420, 0.2))
     finding = wire.only()
     assert brief(finding) == (Severity.WARNING, "pairs.mtu", "host2", "")
 
@@ -267,31 +267,31 @@ def test_packets_that_are_cut_up_on_the_way_are_a_warning(wire):
 def test_an_mtu_that_fits_a_small_path_is_no_finding():
     wire = Wire(mtu=1400)
     for d in wire.paths:
-        wire.change(d, underlay=Travel(10, 10, 1400, 0.2), vxlan=Travel(10, 10, 1350, 0.2))
+        wire.change(d, underlay=Pings(10, 10, 1400, 0.2), vxlan=Pings(10, 10, 1350, 0.2))
     assert wire.found() == []
 
 
 def test_a_full_packet_lost_among_others_says_nothing_about_sizes(wire):
-    wire.change(("host1", "host2"), underlay=Travel(30, 20, 1492, 0.2))
+    wire.change(("host1", "host2"), underlay=Pings(30, 20, 1492, 0.2))
     assert wire.only().check == "pairs.loss"
 
 
 def test_loss_is_a_warning(wire):
-    wire.change(("host1", "host2"), underlay=Travel(30, 27, 1500, 0.2))
+    wire.change(("host1", "host2"), underlay=Pings(30, 27, 1500, 0.2))
     finding = wire.only()
     assert brief(finding) == (Severity.WARNING, "pairs.loss", "host1", "host2")
     assert finding.seen == "packets get lost, up to 3 of 30"
 
 
 def test_echoes_that_a_firewall_limits_are_no_loss_and_hide_no_size(wire):
-    wire.change(("host1", "host2"), underlay=Travel(30, 7, 84, 0.2))
+    wire.change(("host1", "host2"), underlay=Pings(30, 7, 84, 0.2))
     assert wire.found() == []
-    wire.change(("host1", "host2"), vxlan=Travel(10, 10, 1350, 0.2))
+    wire.change(("host1", "host2"), vxlan=Pings(10, 10, 1350, 0.2))
     assert wire.only().check == "pairs.mtu"
 
 
 def test_a_single_packet_is_no_loss(wire):
-    wire.change(("host1", "host2"), underlay=Travel(30, 29, 1500, 0.2))
+    wire.change(("host1", "host2"), underlay=Pings(30, 29, 1500, 0.2))
     assert wire.found() == []
 
 

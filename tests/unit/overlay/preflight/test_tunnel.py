@@ -89,13 +89,13 @@ def test_an_endpoint_that_no_name_server_knows():
 
 
 def test_a_pair_without_any_way():
-    assert found(tunnel.ways, Survey({})) == [
+    assert found(tunnel.reachability, Survey({})) == [
         ": UDP 51820 passes in neither direction between host1 and host2 -> let firewalls pass UDP 51820 to "
         "host1 (10.0.0.11); if a router forwards a port to a host, name it in the inventory: "
         "`endpoint: HOST:PORT`"
     ]
-    assert found(tunnel.ways) == []
-    assert found(tunnel.ways, Survey({("host2", "host1"): "10.0.0.11:51820"})) == []
+    assert found(tunnel.reachability) == []
+    assert found(tunnel.reachability, Survey({("host2", "host1"): "10.0.0.11:51820"})) == []
 
 
 def test_a_cloned_host():

@@ -7,7 +7,7 @@ from tests.contract.fakes import FakeClock
 
 from overweave.core.errors import DeadlineExceeded, StoreError
 from overweave.core.parallel import Cancel
-from overweave.remote.apply.world import World
+from overweave.remote.apply.fleet_context import StepContext
 from overweave.remote.steps import AddMember, RemoveMember
 
 
@@ -43,7 +43,7 @@ class List:
 
 
 def change(step, store):
-    world = World({}, store, FakeClock(), Cancel(), lambda host, what: None)
+    world = StepContext({}, store, FakeClock(), Cancel(), lambda host, what: None)
     step.run(world)
     return store
 

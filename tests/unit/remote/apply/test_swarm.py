@@ -10,8 +10,8 @@ from overweave.core.command import Secret
 from overweave.core.errors import DeadlineExceeded, EngineError, OverweaveError
 from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel
+from overweave.remote.apply.fleet_context import StepContext
 from overweave.remote.apply.run import apply
-from overweave.remote.apply.world import World
 from overweave.remote.facts.swarm.nodes import gather_nodes, member, parse_member
 from overweave.remote.steps import (
     ChangeAutolock,
@@ -20,7 +20,7 @@ from overweave.remote.steps import (
     JoinSwarm,
     LeaveSwarm,
     RemoveNode,
-    RenewAuthority,
+    RenewCa,
     RenewJoinTokens,
     RenewUnlockKey,
     Stage,
@@ -45,7 +45,7 @@ class Hosts:
         }
 
     def do(self, *steps):
-        world = World(
+        world = StepContext(
             self.hosts, FakeStore(), self.clock, Cancel(), lambda host, text: self.said.append((host, text))
         )
         return apply(make_plan(*(Stage("s", (step,)) for step in steps)), world)
@@ -379,7 +379,7 @@ def test_all_nodes_get_certificates_of_a_new_authority_and_that_is_waited_for(ho
     engine.swarm.slow = 3
     engine.swarm.spec["CAConfig"] |= {"ForceRotate": 4, "SigningCACert": "given", "NodeCertExpiry": 7}
     hosts.said.clear()
-    hosts.do(RenewAuthority("a", "why", 3))
+    hosts.do(RenewCa("a", "why", 3))
     after, theirs = authorities(hosts)
     assert before != after
     assert theirs == {after}
@@ -402,7 +402,7 @@ def test_a_new_authority_that_is_on_its_way_is_waited_for_and_no_other_one_begun
     engine = hosts.engine("a")
     engine.swarm.slow = 2
     engine.swarm.rotate()
-    hosts.do(RenewAuthority("a", "why", 1))
+    hosts.do(RenewCa("a", "why", 1))
     assert authorities(hosts)[0].startswith("authority2 ")
     assert "changing the swarm" not in engine.calls
 
@@ -411,7 +411,7 @@ def test_a_node_that_gets_no_certificate_is_named(hosts):
     hosts.begin()
     hosts.do(hosts.join("b"))
     hosts.engine("a").swarm.lose(hosts.member("b").node)
-    assert error_of(lambda: hosts.do(RenewAuthority("a", "why", 2)), DeadlineExceeded) == (
+    assert error_of(lambda: hosts.do(RenewCa("a", "why", 2)), DeadlineExceeded) == (
         "a: not all nodes have a certificate of the new CA after 120 s: b\n"
         "  -> the swarm goes on by itself when they answer, and the same command waits for it again; "
         "remove nodes that are gone for good with `docker node rm` on a manager"
@@ -437,7 +437,7 @@ class Elects(FakeEngine):
 def test_managers_that_elect_a_leader_meanwhile_are_waited_for(tmp_path):
     hosts = Hosts(tmp_path, Elects)
     hosts.begin()
-    hosts.do(RenewAuthority("a", "why", 1))
+    hosts.do(RenewCa("a", "why", 1))
     assert authorities(hosts)[0].startswith("authority2 ")
 
 

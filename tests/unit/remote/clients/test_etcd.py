@@ -19,7 +19,7 @@ from overweave.remote.clients.etcd import EtcdHttp
 from overweave.remote.clients.tls import TlsStream
 
 NOW = certificates.now()
-AUTHORITY = certificates.new_authority(NOW)
+AUTHORITY = certificates.new_ca(NOW)
 
 
 class Answers(http.server.BaseHTTPRequestHandler):
@@ -201,7 +201,7 @@ def test_the_leader_is_one_that_a_quorum_has(store, server):
 
 
 def test_who_has_no_certificate_of_the_fleet_gets_nothing(server):
-    stranger = EtcdHttp(lambda: server.reach(certificates.new_authority(NOW)), "etcd on host1")
+    stranger = EtcdHttp(lambda: server.reach(certificates.new_ca(NOW)), "etcd on host1")
     with pytest.raises(StoreError) as caught:
         stranger.get("docker/nodes")
     assert str(caught.value) == (
@@ -211,7 +211,7 @@ def test_who_has_no_certificate_of_the_fleet_gets_nothing(server):
 
 
 def test_a_server_of_another_fleet_is_not_believed(server):
-    other = certificates.new_authority(NOW)
+    other = certificates.new_ca(NOW)
     stream = socket.create_connection(server.server_address)
     with pytest.raises(ssl.SSLCertVerificationError):
         TlsStream(stream, Issuer(other, {}, NOW).operator(), seconds=5)

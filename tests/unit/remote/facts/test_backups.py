@@ -11,12 +11,12 @@ from overweave.core.command import Result
 from overweave.core.errors import ConnectionProblem, UsageError
 from overweave.remote.facts.store import backup_timer
 from overweave.remote.facts.store.backup_timer import QUERIES, SCRIPT, SERVICE_FILE, BackupUnit
-from overweave.remote.facts.store.backups import Kept, fetch, list_backups, parse_name
+from overweave.remote.facts.store.backups import StoredBackup, fetch, list_backups, parse_name
 from overweave.remote.facts.store.snapshot import LONGEST
 
 NAME = "20261122T052555Z-index121-consul1.8.7.snap"
 MADE = datetime(2026, 11, 22, 5, 25, 55, tzinfo=UTC)
-KEPT = Kept(NAME, MADE, 121, "1.8.7")
+KEPT = StoredBackup(NAME, MADE, 121, "1.8.7")
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ class Answers(Place):
 
 def test_what_a_host_lists_is_taken_line_by_line():
     text = f"4203 {NAME}\nnonsense\n7 20269999T000000Z-index1-consul1.snap\nx {NAME}\n"
-    assert list_backups(Answers(text), "/b") == (Kept(NAME, MADE, 121, "1.8.7", 4203), KEPT)
+    assert list_backups(Answers(text), "/b") == (StoredBackup(NAME, MADE, 121, "1.8.7", 4203), KEPT)
 
 
 def test_one_is_read_to_its_end():

@@ -19,7 +19,7 @@ from overweave.remote.facts.credentials import (
     fresh,
     operator_of,
     parse_credentials,
-    settled,
+    resolve_credentials,
     token_of,
 )
 
@@ -83,18 +83,18 @@ def test_new_ones_are_what_consul_takes_and_never_the_same():
 
 
 def test_a_fleet_keeps_what_a_server_of_it_has():
-    assert settled([None, OF_AN_AGENT, ALL]) == ALL
-    assert settled([OF_AN_AGENT, None], ALL) == ALL
-    assert settled([None, None], ALL) == ALL
+    assert resolve_credentials([None, OF_AN_AGENT, ALL]) == ALL
+    assert resolve_credentials([OF_AN_AGENT, None], ALL) == ALL
+    assert resolve_credentials([None, None], ALL) == ALL
 
 
 def test_what_nobody_has_is_new():
     other = replace(ALL, management=Secret("new"))
-    assert settled([OF_AN_AGENT], other) == other
-    alone = settled([OF_AN_AGENT])
+    assert resolve_credentials([OF_AN_AGENT], other) == other
+    alone = resolve_credentials([OF_AN_AGENT])
     assert replace(alone, management=None) == OF_AN_AGENT
     assert uuid.UUID(alone.management.reveal())
-    assert settled([]) != settled([])
+    assert resolve_credentials([]) != resolve_credentials([])
 
 
 def test_nothing_of_it_shows():

@@ -45,9 +45,9 @@ def test_what_systemd_shows(environment, proxy):
     ],
 )
 def test_who_is_exempt(exempt, carries):
-    assert EngineProxy("http://proxy", exempt).carries("10.9.9.9", 8500) is carries
+    assert EngineProxy("http://proxy", exempt).applies_to("10.9.9.9", 8500) is carries
 
 
 def test_loopback_is_always_exempt_and_so_is_everybody_without_a_proxy():
-    assert not EngineProxy("http://proxy").carries("127.0.0.1", 8500)
-    assert not EngineProxy().carries("10.9.9.9", 8500)
+    assert not EngineProxy("http://proxy").applies_to("127.0.0.1", 8500)
+    assert not EngineProxy().applies_to("10.9.9.9", 8500)

@@ -6,7 +6,7 @@ import pytest
 
 from overweave.core.errors import StoreError
 from overweave.remote.facts.store import etcd
-from overweave.remote.facts.store.etcd import Member, ServerState
+from overweave.remote.facts.store.etcd import EtcdMember, ServerState
 
 STATS = {
     "name": "host1",
@@ -44,7 +44,9 @@ class Says:
 
 
 def test_a_server_is_known_with_its_addresses_and_one_that_has_not_begun_has_none_for_engines():
-    assert etcd.members(Says(MEMBER)) == (Member("8e9e05c52164694d", "host1", "10.0.0.1:2380", "10.0.0.1"),)
+    assert etcd.members(Says(MEMBER)) == (
+        EtcdMember("8e9e05c52164694d", "host1", "10.0.0.1:2380", "10.0.0.1"),
+    )
     (new,) = etcd.members(Says({"id": "1", "name": "", "peerURLs": ["https://10.0.0.2:2380"]}))
     assert (new.name, new.address, new.client) == ("", "10.0.0.2:2380", "")
 

@@ -15,7 +15,7 @@ from overweave.core.command import Result, query
 from overweave.remote.facts import clock, disks, dns, firewall, kernel, parsing, systemd
 from overweave.remote.facts.disks import Disk
 from overweave.remote.facts.dns import Names
-from overweave.remote.facts.kernel import Card, Kernel
+from overweave.remote.facts.kernel import Kernel, Nic
 from overweave.remote.facts.systemd import Service
 
 from .answers import MISSING, answers
@@ -26,8 +26,8 @@ SETTINGS = f"{FORWARD}:1\n{FILTER}:1\n{LIMIT}:1024\n"
 CARDS = "eth0\teth0\tvmxnet3\ton\t\nbond0\tbond0\tbonding\toff\t\nbond0\teth1\tvirtio_net\t\n"
 
 
-def of_kernel(links=LINKS, settings=SETTINGS, cards=CARDS, encryption="yes\n"):
-    told = {"ip xfrm": encryption, "ip link add": links, "/proc/sys/net": settings, "ethtool": cards}
+def of_kernel(links=LINKS, settings=SETTINGS, nics=CARDS, encryption="yes\n"):
+    told = {"ip xfrm": encryption, "ip link add": links, "/proc/sys/net": settings, "ethtool": nics}
     return kernel.parse_kernel(answers(kernel.question(("eth0", "bond0")).queries, told))
 
 
@@ -37,10 +37,10 @@ def test_a_kernel_that_has_everything():
         forwards=True,
         neighbours=1024,
         bridge_filter=True,
-        cards=(
-            Card("eth0", "eth0", "vmxnet3", True),
-            Card("bond0", "bond0", "bonding", False),
-            Card("bond0", "eth1", "virtio_net", None),
+        nics=(
+            Nic("eth0", "eth0", "vmxnet3", True),
+            Nic("bond0", "bond0", "bonding", False),
+            Nic("bond0", "eth1", "virtio_net", None),
         ),
     )
 

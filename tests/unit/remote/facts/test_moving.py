@@ -12,12 +12,12 @@ from overweave.core.errors import EngineError, Refused
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Container, Engine, parse_network
 from overweave.remote.facts.swarm.migration import (
-    MoveNote,
+    ConnectedContainer,
+    Connection,
+    MigrationRecord,
     Moving,
     Overlay,
     Pool,
-    Seat,
-    Wired,
     gather_migration,
 )
 
@@ -68,9 +68,9 @@ SHOP = Overlay(
     {"note": "two\nlines"},
     internal=True,
 )
-SEAT = Seat("n1", {"Aliases": ["db"], "IPAMConfig": {"IPv4Address": "10.77.0.50"}})
-WEB = Wired("web", True, "shop", True, {"shop": SEAT})
-NOTE = MoveNote({"shop": SHOP}, {"web": WEB}, "[Service]\nExecStart=\n", ("host1", "host2"))
+SEAT = Connection("n1", {"Aliases": ["db"], "IPAMConfig": {"IPv4Address": "10.77.0.50"}})
+WEB = ConnectedContainer("web", True, "shop", True, {"shop": SEAT})
+NOTE = MigrationRecord({"shop": SHOP}, {"web": WEB}, "[Service]\nExecStart=\n", ("host1", "host2"))
 
 
 def looked(note="", container=CONTAINER, network=OVERLAY, running=True):
@@ -85,7 +85,7 @@ def looked(note="", container=CONTAINER, network=OVERLAY, running=True):
 
 def test_networks_and_containers_with_all_that_others_of_their_names_have_to_have():
     assert looked() == Moving(None, (SHOP,), {"web": WEB})
-    assert (SEAT.fixed, Seat("n1").fixed) == ("10.77.0.50", "")
+    assert (SEAT.fixed, Connection("n1").fixed) == ("10.77.0.50", "")
 
 
 def test_a_note_says_again_what_it_was_told_with_its_lines():

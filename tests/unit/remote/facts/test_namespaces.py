@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from overweave.core.command import Result
-from overweave.remote.facts.namespaces import HOST, Forwarding, Neighbour, Route, ask, parse_namespaces
+from overweave.remote.facts.namespaces import HOST, FdbEntry, Neighbour, Route, ask, parse_namespaces
 
 CAPTURED = (Path(__file__).parent / "captured/namespaces.txt").read_text()
 """Of Debian 11 (iproute2 5.10): the host's own, a container's and an overlay's; the mark is MARK."""
@@ -53,7 +53,7 @@ def test_the_captured_answer_of_a_host():
     assert (docker0.up, docker0.carrier, docker0.addresses) == (True, False, ("172.17.0.1/16",))
     assert found[HOST].link("eth9") is None
     assert Neighbour("10.211.0.6", "02:42:0a:d3:00:06", "vxlan0", True) in found[OVERLAY].neighbours
-    assert Forwarding("02:42:0a:d3:00:06", "vxlan0", "10.96.0.12", True) in found[OVERLAY].forwarding
+    assert FdbEntry("02:42:0a:d3:00:06", "vxlan0", "10.96.0.12", True) in found[OVERLAY].forwarding
     assert found[OVERLAY].vtep_of("10.211.0.6") == "10.96.0.12"
     assert found[OVERLAY].vtep_of("10.211.0.99") == ""
     assert found[OVERLAY].vtep_of("10.211.0.99", "02:42:0a:d3:00:06") == "10.96.0.12", "no neighbour row"

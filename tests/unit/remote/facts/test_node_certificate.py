@@ -12,7 +12,7 @@ from overweave.remote.certificates import HOST_DAYS, SKEW, Wanted
 from overweave.remote.facts.swarm.certificate import QUERIES, parse_node_certificate
 
 NOW = certificates.now()
-TEXT = certificates.new_authority(NOW).issue(Wanted("host1", "10.0.0.11"), NOW)
+TEXT = certificates.new_ca(NOW).issue(Wanted("host1", "10.0.0.11"), NOW)
 
 
 def at(time, text=TEXT, data_path=""):
@@ -33,7 +33,7 @@ def test_it_names_its_node():
 
 
 def test_its_days_are_those_of_the_first_certificate_in_its_file():
-    certificate = at(NOW, TEXT + certificates.new_authority(NOW).text.reveal())
+    certificate = at(NOW, TEXT + certificates.new_ca(NOW).text.reveal())
     assert certificate.begins <= NOW
     assert abs(certificate.ends - NOW - timedelta(days=HOST_DAYS)) <= SKEW
     assert (certificate.late, certificate.ended) == (False, False)

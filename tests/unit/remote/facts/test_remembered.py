@@ -15,7 +15,7 @@ from overweave.core.model import Access, Host
 from overweave.remote.facts.namespaces import Link, Namespace
 from overweave.remote.facts.store import remembered
 from overweave.remote.facts.store.remembered import Joined, Remembered, Segment, parse_places
-from overweave.remote.facts.swarm.nodes import Member
+from overweave.remote.facts.swarm.nodes import SwarmMembership
 
 WEB = CAPTURED["containers"]["host1"][0]
 VXLAN = Link("vxlan0", 5, "vxlan", "", 1450, True, True, "br0", 0, 256, 4789, "", (), 0, 0)
@@ -144,7 +144,7 @@ def test_a_host_tells_of_its_overlays_and_of_containers_that_are_still_there():
 
 
 def test_an_engine_that_is_down_or_in_a_swarm_remembers_nothing():
-    for changes in ({"running": False}, {"member": Member("active")}):
+    for changes in ({"running": False}, {"member": SwarmMembership("active")}):
         facts = replace(FACTS, engine=replace(FACTS.engine, **changes))
         assert remembered.gather_remembered(None, facts) == Remembered()
 

@@ -7,7 +7,7 @@ from tests.contract.fakes import FakeStore
 
 from overweave.core.errors import StoreError
 from overweave.remote.facts.store import consul as facts
-from overweave.remote.facts.store.consul import Lease, Member, Node
+from overweave.remote.facts.store.consul import ConsulMember, Lease, Node
 
 
 @pytest.mark.parametrize(
@@ -36,7 +36,7 @@ def test_a_session_is_that_of_the_engine_whose_key_it_holds():
 
 def test_an_agent_whose_name_is_kept_for_another_id_is_stale():
     def member(name, id_, state="alive"):
-        return Member(name, "10.0.0.1", state, True, id_, "1.15.4")
+        return ConsulMember(name, "10.0.0.1", state, True, id_, "1.15.4")
 
     known = [Node("old", "a", "10.0.0.1"), Node("b1", "b", "10.0.0.2"), Node("old", "c", "10.0.0.3")]
     there = [member("a", "new"), member("b", "b1"), member("c", "new", "failed"), member("d", "d1")]

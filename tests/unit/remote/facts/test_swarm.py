@@ -12,7 +12,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from overweave.core.errors import EngineError
-from overweave.remote.facts.swarm.nodes import Cluster, Member, Node, SwarmFacts, gather_nodes, parse_member
+from overweave.remote.facts.swarm.nodes import (
+    Cluster,
+    Node,
+    SwarmFacts,
+    SwarmMembership,
+    gather_nodes,
+    parse_member,
+)
 
 CAPTURED = json.loads((Path(__file__).parent / "captured/swarm.json").read_text())
 MANAGER = "dtd6v483lttbk587slcmhte8d"
@@ -30,7 +37,7 @@ class Told:
 
 
 def test_a_manager_that_began_its_swarm():
-    assert parse_member(CAPTURED["20.10.5"]["info"]) == Member(
+    assert parse_member(CAPTURED["20.10.5"]["info"]) == SwarmMembership(
         state="active",
         node=MANAGER,
         address="10.77.77.77",
@@ -54,13 +61,13 @@ def test_docker_26_says_the_same():
 
 def test_an_engine_without_a_swarm():
     for version in CAPTURED.values():
-        assert parse_member(version["inactive"]) == Member()
-    assert not Member().there
+        assert parse_member(version["inactive"]) == SwarmMembership()
+    assert not SwarmMembership().there
 
 
 @pytest.mark.parametrize("info", [{}, {"Swarm": None}, {"Swarm": {}}, {"Swarm": {"LocalNodeState": ""}}])
 def test_engines_that_know_of_no_swarms(info):
-    assert parse_member(info) == Member()
+    assert parse_member(info) == SwarmMembership()
 
 
 @pytest.mark.parametrize(
@@ -199,7 +206,7 @@ NODE = st.dictionaries(st.sampled_from(WORDS), JSON, max_size=6)
 )
 def test_no_answer_breaks_the_parsers_other_than_as_the_caller_expects(info, nodes, cluster):
     with contextlib.suppress(ValueError, KeyError, TypeError, AttributeError):
-        assert isinstance(parse_member(info), Member)
+        assert isinstance(parse_member(info), SwarmMembership)
     with contextlib.suppress(EngineError):
         assert isinstance(gather_nodes(Told(nodes, cluster)), SwarmFacts)
 

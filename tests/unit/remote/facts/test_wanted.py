@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from overweave.core.command import Result, query
-from overweave.remote.facts.declared_networks import QUERIES, HostNotes, note, parse_declared_networks
+from overweave.remote.facts.declared_networks import QUERIES, DeclaredState, note, parse_declared_networks
 
 
 def said(*texts):
@@ -33,6 +33,6 @@ def test_shims_are_read_from_their_units(tmp_path):
     (tmp_path / "other.service").write_text("three\n")
     words = [str(tmp_path) if w == "/etc/systemd/system" else w for w in QUERIES[1].words]
     told = subprocess.run(words, capture_output=True, text=True, check=True).stdout
-    assert said("", told, "overweave-shim-lan.service\n") == HostNotes(
+    assert said("", told, "overweave-shim-lan.service\n") == DeclaredState(
         shims={"lan": "[Unit]\nDescription=x\n", "b.c": "two\n"}, run=frozenset({"lan"})
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ipaddress import IPv4Address
 
-from overweave.remote.firewall.judge import drops
+from overweave.remote.firewall.evaluate import drops
 from overweave.remote.firewall.rules import Packet
 
 OWN = "10.0.0.11"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from overweave.remote.firewall.judge import drops
-from overweave.remote.firewall.rules import ALWAYS, NEVER, UNKNOWN, Act, Chain, Rule, Table, Tool
+from overweave.remote.firewall.evaluate import drops
+from overweave.remote.firewall.rules import ALWAYS, NEVER, UNKNOWN, Chain, Rule, RuleAction, Table, Tool
 
 from .packets import packet, verdict
 
@@ -18,7 +18,7 @@ def chain(name, text, **more):
     for word in text.split():
         fits, _, does = word.rpartition(":")
         act, _, target = does.partition(">")
-        rules.append(Rule(word, FITS[fits], Act(act), target))
+        rules.append(Rule(word, FITS[fits], RuleAction(act), target))
     return Chain(name, tuple(rules), **more)
 
 
@@ -26,7 +26,9 @@ def table(**chains):
     """``input`` is at the hook; ``policy=drop`` as its first word is its policy."""
     made = {}
     for name, text in chains.items():
-        policy, text = (Act.DROP, text[11:]) if text.startswith("policy=drop") else (Act.ACCEPT, text)
+        policy, text = (
+            (RuleAction.DROP, text[11:]) if text.startswith("policy=drop") else (RuleAction.ACCEPT, text)
+        )
         made[name] = chain(name, text, hook=name if name in ("input", "output") else "", policy=policy)
     return Table(Tool.NFT, "ip", "t", made)
 

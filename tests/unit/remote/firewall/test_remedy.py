@@ -12,9 +12,9 @@ import pytest
 
 import overweave
 from overweave.remote.facts.firewall import Firewall
+from overweave.remote.firewall.evaluate import drops
 from overweave.remote.firewall.iptables import parse_iptables
-from overweave.remote.firewall.judge import drops
-from overweave.remote.firewall.remedy import UNTIL_REBOOT, closing, joined, remedy, ruler
+from overweave.remote.firewall.remedy import UNTIL_REBOOT, joined, managed_by, remedy, restrict_ports
 from overweave.remote.firewall.rules import Tool
 from overweave.remote.firewall.saved import parse_saved
 
@@ -33,7 +33,7 @@ def ruler_and_remedy(tables, texts, *, peers=("10.96.3.12",)):
     packets = [packet(text, peer=peer) for text in texts for peer in peers]
     *_, dropped = drops(tables, packets[0])
     firewall = Firewall(Tool.IPTABLES_NFT, tuple(tables))
-    return ruler(dropped), remedy(dropped, packets, own=OWN, firewall=firewall)
+    return managed_by(dropped), remedy(dropped, packets, own=OWN, firewall=firewall)
 
 
 @pytest.mark.parametrize(
@@ -240,7 +240,7 @@ def test_a_comment_hides_no_later_command():
     ],
 )
 def test_ports_are_closed_with_the_firewall_that_the_host_has(name, command):
-    assert closing(captured(name), [("udp", 4789)], ["10.0.0.0/30"]) == command
+    assert restrict_ports(captured(name), [("udp", 4789)], ["10.0.0.0/30"]) == command
 
 
 def test_no_other_module_writes_a_firewall_command():

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from overweave.core.errors import UsageError
-from overweave.remote.facts.store.etcd_keys import Kept, Keys, of_answer, pack, unpack
+from overweave.remote.facts.store.etcd_keys import Keys, StoredKey, of_answer, pack, unpack
 
 NODE = {
     "key": "/docker",
@@ -34,8 +34,8 @@ NODE = {
 KEYS = Keys(
     93,
     {
-        "docker/a": Kept("", 4, 7, None),
-        "docker/nodes/10.0.0.1:2376": Kept("10.0.0.1:2376", 91, 91, 18),
+        "docker/a": StoredKey("", 4, 7, None),
+        "docker/nodes/10.0.0.1:2376": StoredKey("10.0.0.1:2376", 91, 91, 18),
     },
 )
 

@@ -64,7 +64,7 @@ def read_backup(path: Path) -> Backup:
         raise UsageError(f"{path}: {e.message}", hint=e.hint or "name a file from `fab store-backup`") from e
 
 
-def beside_the_logs(
+def automatic_backup_path(
     now: datetime, environment: Mapping[str, str] = os.environ, *, before: str = "restore"
 ) -> Path:
     """A new file for a backup ``before`` a change, in Overweave's state folder.

@@ -13,12 +13,13 @@ import json
 import tarfile
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, replace
 from datetime import UTC, datetime
 from ipaddress import IPv4Network
 from typing import Any
 
 from overweave.core.errors import UsageError
+from overweave.core.frozen import frozen
 from overweave.core.model import Store
 from overweave.core.printable import one_line
 from overweave.remote.audit import stamp
@@ -41,7 +42,7 @@ GZIP = b"\x1f\x8b"
 """Every Consul snapshot starts with these bytes, and no tar does."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Network:
     """``vnis`` and ``subnets`` have the same order; ``endpoints`` is their number at the time of the
     backup."""
@@ -53,7 +54,7 @@ class Network:
     endpoints: int
 
 
-@dataclass(frozen=True)
+@frozen
 class About:
     """The description of a backup. ``hosts``: the names of the fleet's hosts; ``engines``: the registered
     ones, as ``address:port``; ``index``: raft's, or for etcd that of its keys; ``made_by``: the version of
@@ -88,7 +89,7 @@ class About:
         return next((network for network in self.networks if network.id == id_), None)
 
 
-@dataclass(frozen=True)
+@frozen
 class Backup:
     """``snapshot`` is a Consul snapshot, or the output of `etcd_keys.pack`."""
 

@@ -9,7 +9,7 @@ from overweave.core.errors import UsageError
 from overweave.core.parallel import each
 from overweave.overlay.session import Session
 from overweave.remote.facts.store import backups
-from overweave.remote.facts.store.backups import NAME, Kept, parse_name
+from overweave.remote.facts.store.backups import NAME, StoredBackup, parse_name
 
 from .format import Backup, of_snapshot
 
@@ -18,7 +18,7 @@ HINT = "`fab store-backups` lists all backups"
 PLACE = re.compile(rf"(?P<host>[^/]+):(?P<name>{NEWEST}|{NAME})")
 
 
-def list_backups(session: Session) -> Mapping[str, tuple[Kept, ...]]:
+def list_backups(session: Session) -> Mapping[str, tuple[StoredBackup, ...]]:
     """The backups on every host, newest first."""
     folder = session.fleet.store.backup.folder
     return each(

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 
 from overweave.backends.cluster_store.connection import consul_client, store_client
-from overweave.backends.cluster_store.rebuild import run as rebuild_run
+from overweave.backends.cluster_store.rebuild import rebuild as rebuild_run
 from overweave.core.errors import FleetError, Refused, UsageError, refuse
 from overweave.core.findings import Finding, refusals
+from overweave.core.frozen import frozen
 from overweave.overlay import changes
 from overweave.overlay.doctor import examine
 from overweave.overlay.doctor import repair as doctor_repair
@@ -18,7 +18,7 @@ from overweave.overlay.doctor.repair import Repair
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
-from overweave.remote.apply.world import Done
+from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts.store import consul as store_facts
 from overweave.remote.steps import Plan
 
@@ -27,7 +27,7 @@ from .format import Backup
 from .save import apply_after_backup
 
 
-@dataclass(frozen=True)
+@frozen
 class Restored:
     """``before`` is the backup from before the restore, None if the store did not answer. ``repair`` is what
     was repaired after the restore, and ``matrix`` the proof."""
@@ -63,7 +63,7 @@ def make_restore(session: Session, backup: Backup, *, force: bool = False) -> tu
     return findings, restore_plan.plan(live, backup)
 
 
-def put_back(
+def restore_backup(
     session: Session, plan: Plan, keep: Callable[[Backup], Path], show: Callable[[Checkup, Plan], None]
 ) -> Restored:
     """Carry out a restore, then repair what has joined or left since the backup, as far as nothing has to
@@ -72,7 +72,7 @@ def put_back(
     ``keep`` saves a backup of the current store and returns its path; ``show`` is the one of `repair.repair`.
     """
     done, before = apply_after_backup(session, plan, keep if store_client(session).leader() else None)
-    world = changes.world(session)
+    world = changes.step_context(session)
     session.progress("", "adding records of containers that joined after the backup")
     try:
         rebuild_run.write_lost_records(session, world, lambda plan: False)

@@ -58,7 +58,7 @@ def plan(live: Live, backup: Backup) -> Plan:
     been lost and created again).
     """
     why = f"it is restored from the backup {backup.about.summary}"
-    gossip = {name: live.vteps[name] for name in live.carrying if name in live.vteps}
+    gossip = {name: live.vteps[name] for name in live.participating if name in live.vteps}
     engines = {name: f"{address}:{ENGINE_PORT}" for name, address in gossip.items()}
     at, summary = live.fleet.store_host.name, backup.about.summary
     restore = (
@@ -83,7 +83,7 @@ def _engines_run(live: Live) -> Iterator[Finding]:
         if not host.running:
             seen, fix = "the engine is not running", "start it: `systemctl start docker`"
             matters = "so nobody can see which networks its containers use"
-        elif name not in live.carrying:
+        elif name not in live.participating:
             seen, fix = "the engine has no cluster store", "run `fab deploy-overlay` first, then restore"
             matters = "restored networks would be missing on this host"
         else:

@@ -10,12 +10,12 @@ from __future__ import annotations
 import io
 import tarfile
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from typing import Any, BinaryIO
 
 import msgpack
 
 from overweave.core.errors import UsageError
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.remote.facts.store.snapshot import PIECE, STATE, UNREADABLE, unpacked
 
@@ -27,7 +27,7 @@ MOST = 1 << 18
 """The most items of one record."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Contents:
     """``keys`` are those under the given prefix."""
 

@@ -120,5 +120,5 @@ def _host_of(locator: str, live: Live) -> str:
 def _engine_without(name: str, live: Live) -> str:
     """A host whose engine runs and has no container of that name. An engine that has one would disconnect
     that container instead of the endpoint."""
-    engines = ((host, live.facts.engines.get(host)) for host in live.carrying)
+    engines = ((host, live.facts.engines.get(host)) for host in live.participating)
     return next((host for host, e in engines if e and e.running and e.container(name) is None), "")

@@ -17,7 +17,7 @@ from overweave.remote.facts.store.records import Network
 from overweave.remote.gossip.events import Left
 from overweave.remote.gossip.exchange import PORT
 from overweave.remote.gossip.islands import islands, unseen
-from overweave.remote.steps import JoinGossip, Step, TellLeft
+from overweave.remote.steps import AnnounceLeft, JoinGossip, Step
 
 MATTERS = "containers that start while it is split can't reach each other (moby#35807)"
 
@@ -53,7 +53,7 @@ def silent(live: Live, places: Places) -> Iterator[Fault]:
     """Engines that run with a cluster store's flags and don't answer on the gossip's port."""
     for host, engine in live.facts.engines.items():
         at = live.vteps.get(host)
-        if host in live.facts.views or host not in live.carrying:
+        if host in live.facts.views or host not in live.participating:
             continue
         if not at:
             seen = "its engine takes no part in the gossip, and announces no address that this host has"
@@ -93,7 +93,7 @@ def remembered(live: Live, places: Places) -> list[Fault]:
             )
             finding = note("rows.former", seen, matters=matters, fix=fix, host=host)
             earlier = faults[finding].remedies if finding in faults else ()
-            faults[finding] = Fault(finding, (*earlier, TellLeft(host, seen, str(view.address), (gone,))))
+            faults[finding] = Fault(finding, (*earlier, AnnounceLeft(host, seen, str(view.address), (gone,))))
     return list(faults.values())
 
 

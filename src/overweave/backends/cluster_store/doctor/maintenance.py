@@ -21,7 +21,7 @@ def scheduled(live: Live, places: Places) -> list[Fault]:
     return [
         Fault(warning("store.backups", seen, matters="no new backup is made", fix=fix, host=host))
         for host, host_facts in live.facts.hosts.items()
-        if backup_timer.is_wanted(live.fleet, host) and host in live.carrying and host_facts.drop_in
+        if backup_timer.is_wanted(live.fleet, host) and host in live.participating and host_facts.drop_in
         for seen, fix in _schedule_faults(host_facts.backup, live.fleet.store.backup.period)
     ]
 

@@ -77,7 +77,7 @@ def registered(live: Live, places: Places) -> Iterator[Fault]:
     known = {node.rpartition(":")[0] for node in live.records.nodes}
     for host, engine in live.facts.engines.items():
         vtep = live.vteps.get(host, "")
-        if host in live.carrying and host not in alone and vtep and vtep not in known:
+        if host in live.participating and host not in alone and vtep and vtep not in known:
             seen = f"{vtep} is not registered in the store"
             matters = "engines that start don't find it; a reload of the engine stops its registration"
             fix, steps = restart_step(live, host, seen, engine)

@@ -34,7 +34,7 @@ def reached(facts: FleetFacts) -> Iterator[Finding]:
             seen = f"the Consul at {store.place} refuses to show its keys and sessions: {external.refuses}"
             fix = "let engines read and write keys under docker/, and sessions"
             yield error(CHECK, seen, matters=MATTERS, fix=fix, host=host)
-        elif external.proxy.carries(store.external, store.port):
+        elif external.proxy.applies_to(store.external, store.port):
             seen = f"its engine would go to the Consul at {store.place} through a proxy, {external.proxy.url}"
             matters = "the proxy is set in docker.service, and the engine would not register (moby#23666)"
             fix = _exempting(store.external, external.proxy)

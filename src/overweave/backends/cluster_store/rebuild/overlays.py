@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.store import record_keys as keys
@@ -17,7 +17,7 @@ from overweave.remote.facts.store.remembered import Remembered, Segment
 AGAIN = "then run the same command again"
 
 
-@dataclass(frozen=True)
+@frozen
 class Lost:
     """``hosts`` is what the fleet's hosts know, ``tree`` all keys in the store."""
 

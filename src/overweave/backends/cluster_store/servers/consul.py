@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from overweave.backends.cluster_store import backup_timer
 from overweave.backends.cluster_store.deploy import start_store
 from overweave.backends.cluster_store.preflight import store as store_checks
 from overweave.core.findings import Finding, error, refusals, warning
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import addresses
 from overweave.overlay.roles import spread
@@ -42,7 +43,7 @@ FEWEST = 2
 """Servers of a store with an agent on every host; a single server is run in another way."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Change:
     """Hosts of the fleet that get a server, and those that lose theirs. ``gone``: a server to remove whose
     host has left the fleet."""

@@ -41,11 +41,11 @@ PAIR = 2
 
 
 def summarize_servers(
-    facts: FleetFacts, leader: str, servers: Sequence[tuple[etcd_facts.Member, ServerState | str]]
+    facts: FleetFacts, leader: str, servers: Sequence[tuple[etcd_facts.EtcdMember, ServerState | str]]
 ) -> StoreCluster:
     """Like `health.summarize_servers`, from what the servers say. ``leader`` is an address with its port."""
 
-    def server(member: etcd_facts.Member, answer: ServerState | str) -> Server:
+    def server(member: etcd_facts.EtcdMember, answer: ServerState | str) -> Server:
         host = facts.host_at(member.address.rpartition(":")[0])
         alive = isinstance(answer, ServerState) and answer.healthy
         return Server(host, member.id, member.name, member.address, member.address == leader, True, alive)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from overweave.core.frozen import frozen
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.store.consul import Agent, Member, Peer, Raft
+from overweave.remote.facts.store.consul import Agent, ConsulMember, Peer, Raft
 
 
 def needed(servers: int) -> int:
@@ -14,7 +15,7 @@ def needed(servers: int) -> int:
     return servers // 2 + 1
 
 
-@dataclass(frozen=True)
+@frozen
 class Server:
     """A server in raft's configuration. ``host`` is "" for a host outside the fleet; ``name`` is its agent's,
     "" if unknown; ``address`` has the port; ``raft`` is None if the server was not asked.
@@ -42,7 +43,7 @@ class Server:
         return self.host or f"{self.name or '?'} ({self.ip})"
 
 
-@dataclass(frozen=True)
+@frozen
 class StoreCluster:
     """``agents``: what agents say about themselves, by host; ``members``: all agents that the gossip knows.
     ``leader`` is an address, "" while there is none."""
@@ -50,7 +51,7 @@ class StoreCluster:
     leader: str = ""
     servers: tuple[Server, ...] = ()
     agents: Mapping[str, Agent] = field(default_factory=dict)
-    members: tuple[Member, ...] = ()
+    members: tuple[ConsulMember, ...] = ()
 
     @property
     def voters(self) -> tuple[Server, ...]:
@@ -88,7 +89,7 @@ def summarize_servers(
     facts: FleetFacts,
     leader: str,
     peers: Iterable[Peer],
-    members: Iterable[Member],
+    members: Iterable[ConsulMember],
     agents: Mapping[str, Agent],
 ) -> StoreCluster:
     all_ = tuple(members)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 from overweave.backends.cluster_store import agent as store_agent
@@ -22,12 +22,13 @@ from overweave.backends.cluster_store.placement import all_known_servers
 from overweave.backends.cluster_store.store_status import StoreState
 from overweave.core.errors import Refused, StoreError, refuse
 from overweave.core.findings import Finding, refusals
+from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.core.parallel import each
 from overweave.overlay import images
 from overweave.overlay.roles import check_host, default_servers
 from overweave.overlay.session import Session
-from overweave.remote.apply.world import Done
+from overweave.remote.apply.fleet_context import Done
 from overweave.remote.clients.image_archive import verify
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.store import consul as store_facts
@@ -40,7 +41,7 @@ from .consul import Change
 from .health import Server, StoreCluster, summarize_servers
 
 
-@dataclass(frozen=True)
+@frozen
 class AddServers:
     """Each of these hosts gets a server; if none is named, the best host gets one."""
 
@@ -52,7 +53,7 @@ class AddServers:
         return cls(tuple(dict.fromkeys(name.strip() for name in hosts.split(",") if name.strip())))
 
 
-@dataclass(frozen=True)
+@frozen
 class RemoveServer:
     """``host`` is one of the fleet's. For a dead host give ``dead`` instead: its names and addresses."""
 
@@ -60,7 +61,7 @@ class RemoveServer:
     dead: Collection[str] = ()
 
 
-@dataclass(frozen=True)
+@frozen
 class ReplaceServer(RemoveServer):
     """The host ``by`` gets a server instead; if none is named, the best host gets it."""
 
@@ -70,7 +71,7 @@ class ReplaceServer(RemoveServer):
 Request = AddServers | RemoveServer | ReplaceServer
 
 
-@dataclass(frozen=True)
+@frozen
 class Planned:
     """``needs`` says what to write into the inventory afterwards, "" for nothing. ``servers`` describes the
     servers before the change, and ``after`` names the hosts that have one after it."""
@@ -82,7 +83,7 @@ class Planned:
     after: tuple[str, ...]
 
 
-def look_at(session: Session, at: str = "") -> tuple[FleetFacts, StoreCluster]:
+def gather_servers(session: Session, at: str = "") -> tuple[FleetFacts, StoreCluster]:
     """The state of all servers, as the server on host ``at`` sees it; "" asks any server that has a leader.
 
     Changes nothing on the hosts, and makes the host that answered the `serving` one.
@@ -134,7 +135,7 @@ def plan_change(session: Session, wanted: Fleet, request: Request) -> Planned:
     removed = "" if isinstance(request, AddServers) else request.host
     for name in (*_chosen_hosts(request), *filter(None, [removed])):
         check_host(session.fleet, name)
-    facts, cluster = look_at(session)
+    facts, cluster = gather_servers(session)
     dead = None
     if isinstance(request, RemoveServer) and request.dead and cluster.servers:
         dead = dead_server(facts, cluster, request.dead)
@@ -181,7 +182,7 @@ def hosts_to_add(
 
 def make_upgrade(session: Session, wanted: Fleet, image: str) -> Planned:
     """Raises like `plan_change`, and `UsageError` if the image's archive holds another image."""
-    facts, cluster = look_at(session)
+    facts, cluster = gather_servers(session)
     refuse_without_consul(session.fleet)
     findings = upgrade.findings(facts, cluster, image)
     refuse(refusals(findings))
@@ -206,7 +207,7 @@ def wanted_servers(fleet: Fleet) -> int:
 def make_recovery(session: Session, wanted: Fleet, host: str) -> Planned:
     """Raises like `plan_change`."""
     check_host(session.fleet, host)
-    facts, cluster = look_at(session, host)
+    facts, cluster = gather_servers(session, host)
     refuse_without_consul(session.fleet)
     findings = lost_quorum.findings(facts, cluster, host)
     refuse(refusals(findings))

@@ -14,7 +14,7 @@ from overweave.overlay.layers import breaks
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import INACTIVE
-from overweave.remote.facts.swarm.rejoin import Rejoin, gather_seats, read_note
+from overweave.remote.facts.swarm.rejoin import Rejoin, gather_connections, read_record
 from overweave.remote.steps import JoinSwarm, LeaveSwarm, Plan, RemoveVxlan, Stage, Step, make_plan
 
 from .swarm import CHECK_OF
@@ -56,10 +56,10 @@ def _note(session: Session, facts: FleetFacts, stray: Stray) -> Rejoin:
     name, engine = stray.host, facts.engines[stray.host]
     assert facts.swarm is not None
     if stray.kind is Kind.UNDER_WAY:
-        return read_note(session.hosts[name])
+        return read_record(session.hosts[name])
     note = Rejoin.of(stray.records[0]) if stray.records else Rejoin(facts.node_id(name))
     if stray.kind is Kind.CUT_OFF:
-        return replace(note, seats=gather_seats(session.hosts[name], engine))
+        return replace(note, seats=gather_connections(session.hosts[name], engine))
     if now := facts.node(name):
         # What somebody has set on the new node counts more.
         note = replace(note, labels={**note.labels, **Rejoin.of(now).labels}, availability=now.availability)

@@ -19,7 +19,7 @@ from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.known import Known
+from overweave.remote.facts.known import NeededSubnet
 from overweave.remote.facts.swarm.nodes import ERROR, LOCKED
 
 ATTACHABLE = (1, 13)
@@ -145,7 +145,7 @@ def pools(facts: FleetFacts) -> Iterator[Finding]:
         yield error("covered.no-pool", "no private range is free for the swarm's own networks", fix=fix)
 
 
-def _given_pool(pool: IPv4Network, covered: Known) -> Finding:
+def _given_pool(pool: IPv4Network, covered: NeededSubnet) -> Finding:
     """The swarm's ingress gets the first /24 at once. Other networks get the rest when they are created."""
     at_once = covered.subnet.overlaps(next(pool.subnets(new_prefix=max(pool.prefixlen, 24))))
     return (error if at_once else warning)(

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from ipaddress import ip_address
 
 from overweave.core.findings import Severity
+from overweave.core.frozen import frozen
 from overweave.core.parallel import each
 from overweave.overlay.addresses import addresses
 from overweave.overlay.preflight import firewall
@@ -15,8 +16,8 @@ from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.machine import gather_machine
 from overweave.remote.facts.question import ask_all
 from overweave.remote.facts.swarm.balancer import GET_IPVS, HAS_IPVS
-from overweave.remote.firewall.judge import Dropped, drops
-from overweave.remote.firewall.remedy import culprit, remedy
+from overweave.remote.firewall.evaluate import Dropped, drops
+from overweave.remote.firewall.remedy import describe_rule, remedy
 from overweave.remote.firewall.rules import Packet, Table
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
@@ -37,7 +38,7 @@ BELOW = (
 )
 
 
-@dataclass(frozen=True)
+@frozen
 class Published:
     """A TCP port of a host. ``target`` is the task's port, 0 for the routing mesh, which keeps the number."""
 
@@ -80,7 +81,7 @@ def firewalls(
         own = firewall.own_address(facts.hosts[host], chosen[host].address)
         by_rule: dict[str, tuple[Dropped, list[Packet]]] = {}
         for drop, packet in _dropped(site, host, machine.firewall, chosen[host].interface, ports):
-            by_rule.setdefault(culprit(drop), (drop, []))[1].append(packet)
+            by_rule.setdefault(describe_rule(drop), (drop, []))[1].append(packet)
         for rule, (drop, packets) in by_rule.items():
             what = ", ".join(dict.fromkeys(f"{p.protocol} {p.port}" for p in packets))
             fix = remedy(drop, packets, own=own, firewall=machine.firewall)

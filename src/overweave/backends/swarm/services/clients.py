@@ -15,15 +15,15 @@ from overweave.core.model import PROBE_LABEL
 from overweave.core.parallel import each
 from overweave.core.protocols import unless_gone
 from overweave.core.waiting import wait_until
-from overweave.overlay.knocks import Spot
 from overweave.overlay.session import Session
+from overweave.overlay.syn_probes import Netns
 from overweave.remote.facts import containers
 from overweave.remote.facts.swarm import services
 
 from . import temporary
 from .site import Site
 
-Clients = Mapping[str, Mapping[str, Spot | str]]
+Clients = Mapping[str, Mapping[str, Netns | str]]
 """By the id of the network and by host: the place, or why there is none."""
 
 
@@ -44,10 +44,10 @@ def on_networks(session: Session, site: Site, networks: Mapping[str, str]) -> It
         yield clients
 
 
-def _existing(session: Session, site: Site, network_id: str, network: str) -> dict[str, Spot | str]:
+def _existing(session: Session, site: Site, network_id: str, network: str) -> dict[str, Netns | str]:
     """Has "" for a host that needs a client, and can get one."""
 
-    def find_spot(host: str) -> Spot | str:
+    def find_spot(host: str) -> Netns | str:
         # The oldest first: it is the least likely to end meanwhile.
         for one in reversed(site.facts.hosts[host].containers):
             fits = one.running and network in one.networks and PROBE_LABEL not in one.labels
@@ -58,14 +58,14 @@ def _existing(session: Session, site: Site, network_id: str, network: str) -> di
     return each(session.fleet.names, find_spot, cancel=session.cancel).all()
 
 
-def _spot(session: Session, host: str, container: str, network_id: str) -> Spot | None:
+def _spot(session: Session, host: str, container: str, network_id: str) -> Netns | None:
     fact = unless_gone(containers.inspect, session.hosts[host].engine, host, container)
-    return Spot(host, fact.sandbox) if fact and fact.pid and fact.endpoint(network_id) else None
+    return Netns(host, fact.sandbox) if fact and fact.pid and fact.endpoint(network_id) else None
 
 
 def _started(
     session: Session, site: Site, service: str, network_id: str, hosts: Collection[str]
-) -> dict[str, Spot | str]:
+) -> dict[str, Netns | str]:
     seen: set[str] = set()
     now: dict[str, services.Task] = {}
 
@@ -77,7 +77,7 @@ def _started(
         # A task that has failed is no longer listed.
         return all(host in seen and not (host in now and now[host].waits) for host in hosts)
 
-    def place(host: str) -> Spot | str:
+    def place(host: str) -> Netns | str:
         task = now.get(host)
         if task and task.waits:
             return (

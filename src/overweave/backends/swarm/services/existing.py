@@ -11,11 +11,11 @@ from overweave.core.errors import Refused, UsageError
 from overweave.core.printable import one_line
 from overweave.core.protocols import unless_gone
 from overweave.overlay.gather import gather_facts
-from overweave.overlay.knock_verdicts import NOT_LISTENING, NotChecked, is_red, some
-from overweave.overlay.knocks import send_probes
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.service_tasks import Placed, find_tasks
 from overweave.overlay.session import Session
+from overweave.overlay.syn_probes import send_probes
+from overweave.overlay.syn_verdicts import NOT_LISTENING, NotChecked, is_red, some
 from overweave.remote.facts.swarm import services
 from overweave.remote.facts.swarm.services import Port, Service
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
@@ -25,7 +25,7 @@ from .causes import Published
 from .clients import Clients
 from .large import Page
 from .matrix import LARGE, NEEDS_IPVS
-from .results import ExistingProof, Proven, Way
+from .results import ExistingProof, PathResult, Proven
 from .site import Site, site_of
 
 TURNS = (2, 12)
@@ -136,7 +136,7 @@ def _with_page(session: Session, site: Site, proven: Proven, page: Page) -> Prov
         times = max(Counter(task.node for task in service.running).values()) + 1
         checks = large.fetch_all(session, site, tuple(site.nodes.values()), page, times)
     by_host = {h: checks.get(h) or NotChecked(detail="; ".join(site.closed[h])) for h in session.hosts}
-    return replace(proven, ways=(*proven.ways, Way(LARGE, f"{page.port}{page.path}", by_host)))
+    return replace(proven, ways=(*proven.ways, PathResult(LARGE, f"{page.port}{page.path}", by_host)))
 
 
 def _explained(session: Session, site: Site, proof: ExistingProof) -> ExistingProof:
@@ -158,7 +158,7 @@ def _explained(session: Session, site: Site, proof: ExistingProof) -> ExistingPr
     )
 
 
-def _published(service: Service, path: Way, node: str) -> Iterator[Published]:
+def _published(service: Service, path: PathResult, node: str) -> Iterator[Published]:
     """The ports of a node that belong to a path."""
     on_overlay = service.networks or any(port.mesh for port in service.ports)
     for port in (port for port in service.ports if paths.port_label(port) == path.at):
@@ -170,7 +170,7 @@ def _published(service: Service, path: Way, node: str) -> Iterator[Published]:
                 yield Published(bound.published, bound.target, GATEWAY_BRIDGE if on_overlay else "docker0")
 
 
-def _next_step(service: Service, path: Way) -> str:
+def _next_step(service: Service, path: PathResult) -> str:
     if path.at in service.networks.values():
         return f"`fab trace CONTAINER {service.name}` shows where it breaks, for a container on a red host"
     if any(NOT_LISTENING in verdict.detail for verdict in path.checks.values()):

@@ -5,15 +5,15 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, UsageError
+from overweave.core.frozen import frozen
 from overweave.core.ip import with_port
 from overweave.core.parallel import each
 from overweave.core.printable import one_line
-from overweave.overlay.knock_verdicts import NotChecked, worst
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.session import Session
+from overweave.overlay.syn_verdicts import NotChecked, worst
 
 from .site import Site
 
@@ -27,7 +27,7 @@ STALLS = "the answer stalls"
 AFTER_SMALL = NotChecked(detail="small calls have to pass the routing mesh first")
 
 
-@dataclass(frozen=True)
+@frozen
 class Page:
     port: int
     path: str = "/"

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
-from overweave.overlay.knock_verdicts import UNKNOWN, NotChecked, is_red
+from overweave.core.frozen import frozen
 from overweave.overlay.proof.matrix import Verdict
+from overweave.overlay.syn_verdicts import UNKNOWN, NotChecked, is_red
 
 from .causes import BELOW, NO_INGRESS, TOO_LARGE, no_ipvs
 from .large import STALLS
@@ -21,7 +22,7 @@ NEEDS_IPVS = (VIRTUAL, MESH_PORT)
 LARGE = "large answer"
 
 
-@dataclass(frozen=True)
+@frozen
 class ServiceProof:
     """``checks``: the verdict for each path, from each host. ``without_ipvs``: hosts whose kernel lacks IPVS.
     ``without_ingress``: the swarm lacks the network of the routing mesh. ``large``: how a large answer came

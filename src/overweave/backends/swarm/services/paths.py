@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 
-from overweave.overlay.knock_verdicts import NotChecked, judge_name, judge_probes, worst
-from overweave.overlay.knocks import Request, Response, Responses, Spot, SynProbe, Target
+from overweave.core.frozen import frozen
 from overweave.overlay.proof.matrix import Verdict, neighbours
 from overweave.overlay.service_tasks import Placed
+from overweave.overlay.syn_probes import Netns, Request, Response, Responses, SynProbe, Target
+from overweave.overlay.syn_verdicts import NotChecked, judge_name, judge_probes, worst
 from overweave.remote.facts.swarm.services import Port, Task
 
 from .clients import Clients
 from .large import next_of
 from .matrix import HOST_PORT, MESH_PORT, VIRTUAL
-from .results import EACH_TASK, NAME, TASKS_NAME, Way
+from .results import EACH_TASK, NAME, TASKS_NAME, PathResult
 from .site import Site
 
 
-@dataclass(frozen=True)
+@frozen
 class Destination:
     """``only`` is the one task that must answer. ``every``: a balancer must reach all tasks."""
 
@@ -28,19 +28,19 @@ class Destination:
     every: bool = False
 
 
-@dataclass(frozen=True)
+@frozen
 class Attempt:
     """From a spot, send SYN probes to ``destinations``, or resolve ``name`` to the ``expected`` addresses."""
 
-    spot: Spot
+    spot: Netns
     destinations: tuple[Destination, ...] = ()
     name: str = ""
     expected: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True)
+@frozen
 class Planned:
-    """A `Way` before it is tried: for each host an attempt, or why it makes none."""
+    """A `PathResult` before it is tried: for each host an attempt, or why it makes none."""
 
     kind: str
     at: str
@@ -70,14 +70,14 @@ def port_label(port: Port) -> str:
     return f"{port.published or 'any'}:{port.target}/{port.protocol}"
 
 
-def _on_network(placed: Placed, id_: str, clients: Mapping[str, Spot | str]) -> Iterator[Planned]:
+def _on_network(placed: Placed, id_: str, clients: Mapping[str, Netns | str]) -> Iterator[Planned]:
     service = placed.service
 
     def path(
         kind: str, *destinations: Destination, name: str = "", expected: tuple[str, ...] = ()
     ) -> Planned:
         attempts = {
-            host: Attempt(spot, destinations, name, expected) if isinstance(spot, Spot) else spot
+            host: Attempt(spot, destinations, name, expected) if isinstance(spot, Netns) else spot
             for host, spot in clients.items()
         }
         return Planned(kind, service.networks[id_], attempts)
@@ -109,7 +109,7 @@ def _at_port(placed: Placed, site: Site, port: Port, host: str) -> Attempt | str
             for task in placed.service.running
             if (at := site.nodes.get(task.node, "")) and (bound := published_by(task, port))
         ]
-    return Attempt(Spot(host), tuple(destinations)) if destinations else "none of these hosts publishes it"
+    return Attempt(Netns(host), tuple(destinations)) if destinations else "none of these hosts publishes it"
 
 
 def published_by(task: Task, port: Port) -> Port | None:
@@ -118,9 +118,9 @@ def published_by(task: Task, port: Port) -> Port | None:
     return next((its for its in same if port.published in (0, its.published)), None)
 
 
-def wanted(paths: Sequence[Planned], times: int) -> dict[Spot, Request]:
+def wanted(paths: Sequence[Planned], times: int) -> dict[Netns, Request]:
     """``times``: how many SYN probes go to a balancer that must reach all tasks."""
-    by_spot: dict[Spot, list[Attempt]] = {}
+    by_spot: dict[Netns, list[Attempt]] = {}
     for attempt in (its for path in paths for its in path.attempts.values() if isinstance(its, Attempt)):
         by_spot.setdefault(attempt.spot, []).append(attempt)
     return {
@@ -132,7 +132,7 @@ def wanted(paths: Sequence[Planned], times: int) -> dict[Spot, Request]:
     }
 
 
-def judge(path: Planned, placed: Placed, done: Responses) -> Way:
+def judge(path: Planned, placed: Placed, done: Responses) -> PathResult:
     listens = path.kind in (HOST_PORT, MESH_PORT) or bool(placed.listening)
 
     def at(to: Destination, response: Response) -> Verdict:
@@ -157,7 +157,7 @@ def judge(path: Planned, placed: Placed, done: Responses) -> Way:
 
     arrived = {host: arrivals(tried) for host, tried in path.attempts.items() if isinstance(tried, Attempt)}
     kept = [probe.seen_as == probe.source for probes in arrived.values() for probe in probes]
-    return Way(
+    return PathResult(
         path.kind,
         path.at,
         {host: verdict(attempt) for host, attempt in path.attempts.items()},

@@ -17,7 +17,7 @@ from overweave.core.render import script
 from overweave.core.waiting import wait_until
 from overweave.overlay.proof.busybox import EXEC
 from overweave.overlay.proof.matrix import Verdict, neighbours
-from overweave.overlay.proof.place import stands
+from overweave.overlay.proof.place import running_anchors
 from overweave.overlay.session import Session
 from overweave.remote.facts.swarm.services import inspect
 
@@ -135,7 +135,7 @@ def _await_replicas(engine: Engine, created: list[str], services: Running, host:
 
 def ask(session: Session, site: Site, services: Running) -> dict[str, dict[str, Verdict]]:
     """Test every path from every host: names from its anchor container, ports from the host itself."""
-    nodes, containers, cancel = services.nodes, stands(site.facts), session.cancel
+    nodes, containers, cancel = services.nodes, running_anchors(site.facts), session.cancel
     writers = {name: session.hosts[name] for name in nodes.values()}
     times = min(2 * len(nodes), MOST)
 

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
-from overweave.overlay.knock_verdicts import NotChecked, is_red
+from overweave.core.frozen import frozen
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.service_tasks import Placed
+from overweave.overlay.syn_verdicts import NotChecked, is_red
 
 NAME, TASKS_NAME, EACH_TASK = "name", "tasks name", "each task"
 """Paths beyond those in `matrix`: ``NAME`` and ``tasks.NAME`` resolve; each task answers at its address."""
 
 
-@dataclass(frozen=True)
-class Way:
+@frozen
+class PathResult:
     """``at`` is a network or a port. ``checks`` are by the host that called. ``seen_as``: for each host, the
     addresses from which its calls arrived. ``keeps_address``: these are the caller's own; None if unknown."""
 
@@ -29,12 +30,12 @@ class Way:
         return any(map(is_red, self.checks.values()))
 
 
-@dataclass(frozen=True)
+@frozen
 class Proven:
     """``problems`` are of the service as a whole, each red or not checked."""
 
     placed: Placed
-    ways: tuple[Way, ...]
+    ways: tuple[PathResult, ...]
     problems: tuple[Verdict, ...] = ()
 
     @property
@@ -48,7 +49,7 @@ class Proven:
         return all(verdict.ok for verdict in self.verdicts)
 
 
-@dataclass(frozen=True)
+@frozen
 class ExistingProof:
     hosts: tuple[str, ...]
     services: tuple[Proven, ...]

@@ -39,7 +39,7 @@ def prove(session: Session) -> ServiceProof:
     if not nodes:
         why, fix = next(iter(site.closed.values()))
         raise Refused(why, hint=fix)
-    containers = place.stands(facts)
+    containers = place.running_anchors(facts)
     networks = {n.id for name in nodes.values() if (n := facts.hosts[name].network(fleet.network.name))}
     lacking = [name for name in nodes.values() if name not in containers]
     if lacking or len(networks) != 1:

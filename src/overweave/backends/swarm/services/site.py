@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
 
 from overweave.backends.swarm.endpoints import routers
 from overweave.backends.swarm.managers import manager_of
 from overweave.backends.swarm.preflight import swarm_nodes
 from overweave.core.errors import Refused, refuse
+from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6
 from overweave.overlay.addresses import addresses
-from overweave.overlay.knock_verdicts import NotChecked, is_red
 from overweave.overlay.proof.matrix import Verdict
+from overweave.overlay.syn_verdicts import NotChecked, is_red
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import ACTIVE, READY
 
 
-@dataclass(frozen=True)
+@frozen
 class Site:
     """``nodes``: the hosts whose node is ready, by its id. ``closed``: why the swarm starts nothing on a
     host, and the remedy. ``routers``: the address by which the swarm knows a host behind one."""

@@ -6,6 +6,7 @@ import secrets
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from overweave.core.frozen import frozen
 from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import Clock, Reader
 from overweave.remote.agent import Program
@@ -23,7 +24,7 @@ MOST_SEARCHES = 6
 START_SECONDS, ARRIVAL_SECONDS, LIFE_SECONDS = 10.0, 1.0, 120
 
 
-@dataclass(frozen=True)
+@frozen
 class Bottleneck:
     """The path from ``source`` to ``target`` has the smallest MTU."""
 

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 
 from overweave.agent.pairs import UNDERLAY, VXLAN
+from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6, vxlan_overhead
 from overweave.core.model import VXLAN_OVERHEAD, VXLAN_PORT
 
 from .report import Port, Report, Taken
 
 
-@dataclass(frozen=True)
+@frozen
 class Listen:
     """A port that a host needs at ``address``, "" for the one that it advertises. ``reached``: its peers must
     reach the port, which is possible only at the advertised address.
@@ -30,8 +31,8 @@ class Listen:
     heard: bool = False
 
 
-@dataclass(frozen=True)
-class Travel:
+@frozen
+class Pings:
     """Echo requests in one direction.
 
     - ``sent`` and ``arrived`` count the small ones.
@@ -56,15 +57,15 @@ class Travel:
         return self.lost / self.sent
 
 
-@dataclass(frozen=True)
+@frozen
 class Path:
     """One direction between two hosts. ``ports`` says for each port that was probed: ok, silent (no answer),
     mute (a connection without an answer) or the errno. ``underlay`` and ``vxlan`` are None if they were
     not measured. ``overhead``: the bytes that VXLAN adds to a packet on this path."""
 
     ports: Mapping[Port, str] = field(default_factory=dict)
-    underlay: Travel | None = None
-    vxlan: Travel | None = None
+    underlay: Pings | None = None
+    vxlan: Pings | None = None
     overhead: int = VXLAN_OVERHEAD
 
     def passes(self, port: Port, vxlan: Port) -> bool | None:
@@ -74,7 +75,7 @@ class Path:
         return self.ports[port] == "ok" if port in self.ports else None
 
 
-@dataclass(frozen=True)
+@frozen
 class HostEnd:
     """``lost`` says why nothing was measured on a host, and ``no_vxlan`` why VXLAN was not. ``control`` is
     the address of its ports, if VXLAN has another one."""
@@ -86,7 +87,7 @@ class HostEnd:
     control: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class PairFacts:
     """The measurement between all hosts. ``mtu`` is the packet size in bytes that the underlay has to pass.
     ``vxlan`` is the UDP port to which the VXLAN frames went."""
@@ -137,10 +138,10 @@ def _path(sender: Report, receiver: Report, from_: int, to: int, overhead: int) 
         if number == to
     }
 
-    def travel(plane: str) -> Travel | None:
+    def travel(plane: str) -> Pings | None:
         if (plane, to) not in sender.pinged or plane in receiver.failed:
             return None
         sent, milliseconds, error = sender.pinged[plane, to]
-        return Travel(sent, *receiver.arrived.get((plane, from_), (0, 0)), milliseconds, error)
+        return Pings(sent, *receiver.arrived.get((plane, from_), (0, 0)), milliseconds, error)
 
     return Path(ports, travel(UNDERLAY), travel(VXLAN), overhead)

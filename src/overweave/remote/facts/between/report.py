@@ -6,6 +6,7 @@ import re
 from dataclasses import dataclass, field
 
 from overweave.agent.pairs import BYE, DONE, READY, UNDERLAY, VXLAN
+from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 
 # [0-9] and not \d, which also matches the digits of other scripts.
@@ -33,7 +34,7 @@ class Port:
         return f"{self.protocol.upper()} {self.number}"
 
 
-@dataclass(frozen=True)
+@frozen
 class Taken:
     """A port of a host that another process has. ``errno`` is a name such as EADDRINUSE. ``process`` is "" if
     it is unknown."""

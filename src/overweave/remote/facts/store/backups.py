@@ -28,7 +28,7 @@ SILENCE_SECONDS = 30.0
 
 
 @frozen
-class Kept:
+class StoredBackup:
     """A backup. ``index`` is that of raft, and ``consul`` the version that wrote it. ``size`` is in bytes,
     None if nobody asked for it."""
 
@@ -39,7 +39,7 @@ class Kept:
     size: int | None = None
 
 
-def parse_name(name: str, size: int | None = None) -> Kept | None:
+def parse_name(name: str, size: int | None = None) -> StoredBackup | None:
     """None if this is not the name of a backup."""
     parts = PARTS.fullmatch(name)
     if parts is None:
@@ -48,10 +48,10 @@ def parse_name(name: str, size: int | None = None) -> Kept | None:
         moment = datetime.strptime(parts[1], "%Y%m%dT%H%M%S").replace(tzinfo=UTC)
     except ValueError:
         return None
-    return Kept(name, moment, int(parts[2]), parts[3], size)
+    return StoredBackup(name, moment, int(parts[2]), parts[3], size)
 
 
-def list_backups(reader: Reader, folder: str) -> tuple[Kept, ...]:
+def list_backups(reader: Reader, folder: str) -> tuple[StoredBackup, ...]:
     """The backups in a folder of the host, the newest first. Empty without such a folder.
 
     Raises `ConnectionProblem` if the host can't be reached.
@@ -60,7 +60,7 @@ def list_backups(reader: Reader, folder: str) -> tuple[Kept, ...]:
     return tuple(_parse(answer))
 
 
-def _parse(answer: Result) -> Iterator[Kept]:
+def _parse(answer: Result) -> Iterator[StoredBackup]:
     for line in answer.stdout.splitlines():
         size, _, name = line.partition(" ")
         backup = parse_name(name, number(size))

@@ -27,7 +27,7 @@ DURATION = re.compile(f"(?:{PART})+")
 
 
 @frozen
-class Member:
+class ConsulMember:
     """An agent. ``state`` is one of `STATES`, or an unknown number. ``id`` is the one in raft and in the
     catalog. ``version`` is that of its program."""
 
@@ -107,7 +107,7 @@ def agent(store: ClusterStore) -> Agent:
         return _agent(store.agent())
 
 
-def members(store: ClusterStore) -> tuple[Member, ...]:
+def members(store: ClusterStore) -> tuple[ConsulMember, ...]:
     with _reading("a member"):
         return tuple(map(_member, store.members()))
 
@@ -148,7 +148,7 @@ def seconds_of(duration: str) -> float | None:
     return sum(float(number) * UNITS[unit] for number, unit in parts)
 
 
-def stale_nodes(known: Sequence[Node], agents: Sequence[Member]) -> list[Member]:
+def stale_nodes(known: Sequence[Node], agents: Sequence[ConsulMember]) -> list[ConsulMember]:
     """The agents that the catalog lists with an id that they no longer have.
 
     Consul reserves a name for the id that had it first, and would never accept these agents (``Node name
@@ -166,10 +166,10 @@ def _reading(what: str) -> AbstractContextManager[None]:
     return reading_answer(f"the store's answer can't be read: {what}", "`docker logs consul`", StoreError)
 
 
-def _member(raw: Json) -> Member:
+def _member(raw: Json) -> ConsulMember:
     tags = raw.get("Tags") or {}
     state = raw["Status"]
-    return Member(
+    return ConsulMember(
         name=text(raw["Name"]),
         address=text(raw["Addr"]),
         state=STATES[state] if isinstance(state, int) and state in STATES else one_line(state, 20),

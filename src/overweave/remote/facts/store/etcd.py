@@ -20,7 +20,7 @@ STATES = {"StateLeader": "Leader", "StateFollower": "Follower"}
 
 
 @frozen
-class Member:
+class EtcdMember:
     """A server in raft's configuration. Other servers reach it at ``address``, which has a port, and engines
     at ``client``, which is "" until the server has started."""
 
@@ -44,7 +44,7 @@ class ServerState:
     commit_index: int
 
 
-def members(store: EtcdStore) -> tuple[Member, ...]:
+def members(store: EtcdStore) -> tuple[EtcdMember, ...]:
     with _reading("a server"):
         return tuple(map(_member, store.members()))
 
@@ -75,10 +75,10 @@ def _reading(what: str) -> AbstractContextManager[None]:
     return reading_answer(f"the store's answer can't be read: {what}", "`docker logs etcd`", StoreError)
 
 
-def _member(raw: Json) -> Member:
+def _member(raw: Json) -> EtcdMember:
     peer = urlsplit(texts(raw["peerURLs"])[0])
     client = urlsplit(next(iter(texts(raw.get("clientURLs"))), ""))
-    return Member(
+    return EtcdMember(
         id=text(raw["id"]),
         name=text(raw.get("name") or ""),
         address=peer.netloc,

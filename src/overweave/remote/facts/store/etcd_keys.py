@@ -21,7 +21,7 @@ LONGEST = 64 << 20
 
 
 @frozen
-class Kept:
+class StoredKey:
     """A key. ``created`` and ``modified`` are indices of the store. The key expires in ``ttl`` seconds, or
     never if that is None."""
 
@@ -36,7 +36,7 @@ class Keys:
     """``kept`` has them by key, sorted, and without slashes around the keys."""
 
     index: int
-    kept: Mapping[str, Kept]
+    kept: Mapping[str, StoredKey]
 
     @property
     def tree(self) -> dict[str, bytes]:
@@ -66,18 +66,20 @@ def unpack(data: bytes) -> Keys:
         raise UsageError(f"the keys in the backup make no sense: {reason_of(e)}") from e
 
 
-def _leaves(node: Any) -> Iterator[tuple[str, Kept]]:
+def _leaves(node: Any) -> Iterator[tuple[str, StoredKey]]:
     if not node.get("dir"):
         yield _key(node["key"].strip("/")), _kept(node, "createdIndex", "modifiedIndex")
     for child in node.get("nodes") or ():
         yield from _leaves(child)
 
 
-def _kept(saved: Any, created: str, modified: str) -> Kept:
+def _kept(saved: Any, created: str, modified: str) -> StoredKey:
     value, left = saved.get("value", ""), saved.get("ttl")
     if not isinstance(value, str):
         raise ValueError(f"{value!r:.80} is no value")
-    return Kept(value, whole(saved[created]), whole(saved[modified]), None if left is None else whole(left))
+    return StoredKey(
+        value, whole(saved[created]), whole(saved[modified]), None if left is None else whole(left)
+    )
 
 
 def _key(key: object) -> str:

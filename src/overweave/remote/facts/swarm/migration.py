@@ -54,7 +54,7 @@ class Overlay:
 
 
 @frozen
-class Seat:
+class Connection:
     """How a container is connected to a network. ``network`` is its id, "" while that is unknown.
     ``settings`` are those of ``EndpointConfig``."""
 
@@ -68,7 +68,7 @@ class Seat:
 
 
 @frozen
-class Wired:
+class ConnectedContainer:
     """A container of a user. ``mode`` is its network mode. ``seats`` are its connections to overlays, by the
     name of the network."""
 
@@ -76,11 +76,11 @@ class Wired:
     running: bool
     mode: str = ""
     removes_itself: bool = False
-    seats: Mapping[str, Seat] = field(default_factory=dict)
+    seats: Mapping[str, Connection] = field(default_factory=dict)
 
 
 @frozen
-class MoveNote:
+class MigrationRecord:
     """The state of a host before its move.
 
     - ``networks`` has all networks of the store by name.
@@ -90,7 +90,7 @@ class MoveNote:
     """
 
     networks: Mapping[str, Overlay]
-    containers: Mapping[str, Wired]
+    containers: Mapping[str, ConnectedContainer]
     drop_in: str
     managers: tuple[str, ...]
 
@@ -108,9 +108,9 @@ class MoveNote:
 class Moving:
     """The present state of one host. ``networks`` are those of the store, if its engine has one."""
 
-    note: MoveNote | None = None
+    note: MigrationRecord | None = None
     networks: tuple[Overlay, ...] = ()
-    containers: Mapping[str, Wired] = field(default_factory=dict)
+    containers: Mapping[str, ConnectedContainer] = field(default_factory=dict)
 
 
 def gather_migration(reader: Reader, host: HostFacts) -> Moving:
@@ -178,18 +178,18 @@ def parse_network(raw: Json) -> Overlay:
     )
 
 
-def parse_container(raw: Json, networks: Iterable[str]) -> Wired:
+def parse_container(raw: Json, networks: Iterable[str]) -> ConnectedContainer:
     """Read the answer to ``GET /containers/NAME/json``."""
     id_, names = text(raw["Id"]), set(networks)
     settings = raw.get("HostConfig") or {}
     joined = (raw.get("NetworkSettings") or {}).get("Networks") or {}
-    return Wired(
+    return ConnectedContainer(
         name=text(raw["Name"]).lstrip("/"),
         running=(raw.get("State") or {}).get("Running") is True,
         mode=text(settings.get("NetworkMode") or ""),
         removes_itself=settings.get("AutoRemove") is True,
         seats={
-            text(name): Seat(text((endpoint or {}).get("NetworkID") or ""), kept(endpoint or {}, id_))
+            text(name): Connection(text((endpoint or {}).get("NetworkID") or ""), kept(endpoint or {}, id_))
             for name, endpoint in joined.items()
             if name in names
         },
@@ -203,7 +203,7 @@ def _verbatim(value: Json) -> str:
     return value
 
 
-def _note(note: str, host: str) -> MoveNote | None:
+def _note(note: str, host: str) -> MigrationRecord | None:
     if not note:
         return None
     try:
@@ -216,10 +216,12 @@ def _note(note: str, host: str) -> MoveNote | None:
             for saved in raw["networks"]
         ]
         containers = [
-            Wired(**saved | {"seats": {name: Seat(**seat) for name, seat in saved["seats"].items()}})
+            ConnectedContainer(
+                **saved | {"seats": {name: Connection(**seat) for name, seat in saved["seats"].items()}}
+            )
             for saved in raw["containers"]
         ]
-        return MoveNote(
+        return MigrationRecord(
             {overlay.name: overlay for overlay in networks},
             {wired.name: wired for wired in containers},
             _verbatim(raw["drop_in"]),

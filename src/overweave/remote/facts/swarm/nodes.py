@@ -21,7 +21,7 @@ REACHABLE = "reachable"
 
 
 @frozen
-class Member:
+class SwarmMembership:
     """An engine's place in a swarm.
 
     - ``state`` is the engine's own word: inactive, pending, active, error or locked. ``error`` is the reason.
@@ -127,11 +127,11 @@ class SwarmFacts:
         return node.name if node.name and namesakes == 1 else node.id
 
 
-def parse_member(info: Mapping[str, Json]) -> Member:
+def parse_member(info: Mapping[str, Json]) -> SwarmMembership:
     """Read the answer to ``GET /info``. Engines before 1.12 have no swarm in it."""
     swarm = info.get("Swarm") or {}
     cluster = swarm.get("Cluster") or {}
-    return Member(
+    return SwarmMembership(
         state=text(swarm.get("LocalNodeState") or INACTIVE),
         node=text(swarm.get("NodeID") or ""),
         address=text(swarm.get("NodeAddr") or ""),
@@ -144,7 +144,7 @@ def parse_member(info: Mapping[str, Json]) -> Member:
     )
 
 
-def member(engine: EngineReader) -> Member:
+def member(engine: EngineReader) -> SwarmMembership:
     """Ask an engine about its place in a swarm. Raises `EngineError`, also if its answer makes no sense."""
     info = engine.info()
     with reading_answer("the engine's answer about its swarm can't be read", "`docker info`"):

@@ -12,7 +12,7 @@ from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Reader
 from overweave.remote.facts.before import REJOIN
-from overweave.remote.facts.engine import NOBODYS, Engine
+from overweave.remote.facts.engine import MANAGED_LABELS, Engine
 from overweave.remote.facts.parsing import NONSENSE, reading_answer, reason_of, text
 
 from .migration import parse_container
@@ -42,7 +42,7 @@ class Rejoin:
         return json.dumps(asdict(self), indent=1, sort_keys=True)
 
 
-def read_note(reader: Reader) -> Rejoin:
+def read_record(reader: Reader) -> Rejoin:
     """Raises `Refused` if the record can't be read."""
     (result,) = reader.ask(query_file('cat "$1"', REJOIN))
     try:
@@ -64,10 +64,10 @@ def read_note(reader: Reader) -> Rejoin:
         ) from e
 
 
-def gather_seats(reader: Reader, engine: Engine) -> Seats:
+def gather_connections(reader: Reader, engine: Engine) -> Seats:
     """How the users' running containers are on the swarm's networks. Stopped ones find them again by name."""
     networks = {network.name for network in engine.networks if network.scope == "swarm"}
-    users = (c for c in engine.containers if (c.running or c.paused) and not NOBODYS & c.labels.keys())
+    users = (c for c in engine.containers if (c.running or c.paused) and not MANAGED_LABELS & c.labels.keys())
     with reading_answer("the engine's answer about its containers can't be read", "`docker inspect`"):
         wired = [
             parse_container(reader.engine.container(c.name), networks)

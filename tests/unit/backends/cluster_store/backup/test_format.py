@@ -16,7 +16,7 @@ from overweave.backends.cluster_store.backup import file as backup_file
 from overweave.backends.cluster_store.backup.format import LONGEST, Backup, about, of_keys, pack, unpack
 from overweave.core.errors import UsageError
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.etcd_keys import Kept, Keys
+from overweave.remote.facts.store.etcd_keys import Keys, StoredKey
 
 MADE = datetime(2026, 11, 22, 2, 25, 48, 776000, tzinfo=UTC)
 SAVED = snapshot(b"state" * 1000)
@@ -30,7 +30,7 @@ ABOUT = about(
 )
 BACKUP = Backup(ABOUT, SAVED)
 WHOLE = pack(BACKUP)
-KEYS = Keys(93, {key.strip("/"): Kept(its.decode(), 7, 9, None) for key, its in tree().items() if its})
+KEYS = Keys(93, {key.strip("/"): StoredKey(its.decode(), 7, 9, None) for key, its in tree().items() if its})
 OF_ETCD = of_keys(KEYS, made=MADE, made_by="0.1.0", etcd="3.4.23", hosts=("host1", "host2"))
 HINT = "name a file from `fab store-backup`"
 
@@ -193,14 +193,14 @@ def test_a_file_that_can_not_be_read_is_told(tmp_path):
 
 def test_a_backup_of_the_store_as_it_is_lies_beside_the_logs(tmp_path):
     given = {"XDG_STATE_HOME": str(tmp_path)}
-    path = backup_file.beside_the_logs(MADE, given)
+    path = backup_file.automatic_backup_path(MADE, given)
     assert path == tmp_path / "overweave/backups/20261122T022548.776Z-before-restore.tar"
     assert path.parent.stat().st_mode & 0o777 == 0o700
-    other = backup_file.beside_the_logs(MADE, given, before="upgrade")
+    other = backup_file.automatic_backup_path(MADE, given, before="upgrade")
     assert other.name == "20261122T022548.776Z-before-upgrade.tar"
     (tmp_path / "file").touch()
     with pytest.raises(UsageError) as caught:
-        backup_file.beside_the_logs(MADE, {"XDG_STATE_HOME": str(tmp_path / "file")})
+        backup_file.automatic_backup_path(MADE, {"XDG_STATE_HOME": str(tmp_path / "file")})
     assert str(caught.value) == (
         "this machine can't keep a backup of the store: Not a directory\n"
         "  -> set XDG_STATE_HOME to a writable folder"

@@ -15,7 +15,7 @@ from overweave.backends.cluster_store.backup.format import About, Backup, Networ
 from overweave.backends.cluster_store.backup.restore_plan import FORCIBLE, findings, plan
 from overweave.core.findings import Severity
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.etcd_keys import Kept, Keys
+from overweave.remote.facts.store.etcd_keys import Keys, StoredKey
 from overweave.remote.steps import (
     AwaitLeader,
     GrantAccess,
@@ -262,7 +262,7 @@ ARCHIVES = {"archives": {"etcd:3.4.23": "etcd.tar", "busybox:1.36": "busybox.tar
 
 def in_etcd():
     its = Overlay(deployed(inventory_of(3, store=ETCD, images=ARCHIVES)))
-    kept = {key.strip("/"): Kept(value.decode(), 7, 9, None) for key, value in tree().items() if value}
+    kept = {key.strip("/"): StoredKey(value.decode(), 7, 9, None) for key, value in tree().items() if value}
     told = of_keys(Keys(93, kept), made=MADE, made_by="0.1.0", etcd="3.4.23", hosts=("host1",))
     return its, told
 

@@ -7,7 +7,7 @@ from tests.golden.test_plans import deployed
 from tests.unit.backends.cluster_store.rebuild.test_rebuild import site
 from tests.unit.remote.facts.lost import hosts
 
-from overweave.backends.cluster_store.rebuild.run import with_store
+from overweave.backends.cluster_store.rebuild.rebuild import with_store
 from overweave.core.errors import Refused
 from overweave.remote.facts.store.remembered import Remembered
 from overweave.remote.steps import (

@@ -6,7 +6,7 @@ from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import deployed
 
 from overweave.backends.cluster_store.servers.health import summarize_servers
-from overweave.remote.facts.store.consul import Agent, Member, Peer, Raft
+from overweave.remote.facts.store.consul import Agent, ConsulMember, Peer, Raft
 
 SERVERS = ("host1", "host2", "host3")
 
@@ -24,7 +24,7 @@ def standing(its: Site, servers=SERVERS, *, leader="host1", dead=(), silent=(), 
     """``dead``: the gossip has lost them; ``silent``: their agents give no answer; ``behind``: have less."""
     names = list(its.boxes)
     members = [
-        Member(h, address(h), "failed" if h in dead else "alive", h in servers, f"id-{h}", "1.8.7")
+        ConsulMember(h, address(h), "failed" if h in dead else "alive", h in servers, f"id-{h}", "1.8.7")
         for h in dict.fromkeys([*names, *servers])
     ]
     peers = [Peer(f"id-{h}", f"{address(h)}:8300", h == leader, h not in nonvoters) for h in servers]

@@ -13,7 +13,7 @@ from overweave.backends.cluster_store.servers import consul as change
 from overweave.backends.cluster_store.servers import etcd as members
 from overweave.backends.cluster_store.servers.consul import Change
 from overweave.core.findings import Severity
-from overweave.remote.facts.store.etcd import Member, ServerState
+from overweave.remote.facts.store.etcd import EtcdMember, ServerState
 from overweave.remote.stores.etcd import CONFIG
 
 ARCHIVES = {"archives": {"etcd:3.4.23": "etcd.tar", "busybox:1.36": "busybox.tar"}}
@@ -33,7 +33,7 @@ def standing(its, servers=SERVERS, *, dead=(), leader="host1", begun=None):
     """``begun``: those that have; a server on the list that has not has no name."""
     told = [
         (
-            Member(f"id-{h}", h if h in (begun or servers) else "", f"{address(h)}:2380", address(h)),
+            EtcdMember(f"id-{h}", h if h in (begun or servers) else "", f"{address(h)}:2380", address(h)),
             "no answer" if h in dead else ServerState(f"id-{h}", "Follower", "x", True, "3.4.23", 2, 7),
         )
         for h in servers

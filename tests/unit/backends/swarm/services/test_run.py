@@ -11,8 +11,8 @@ from overweave.backends.swarm.services import run as services_run
 from overweave.backends.swarm.services.site import Site
 from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Fleet
-from overweave.overlay.knock_verdicts import is_red
 from overweave.overlay.proof.matrix import Verdict
+from overweave.overlay.syn_verdicts import is_red
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 

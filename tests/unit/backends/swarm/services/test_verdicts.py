@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from overweave.backends.swarm.services.large import judge_answer
-from overweave.overlay.knock_verdicts import NotChecked, is_red, judge_name, judge_probes, worst
-from overweave.overlay.knocks import CLOSED, OPEN, SynProbe
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.service_tasks import Placed
+from overweave.overlay.syn_probes import CLOSED, OPEN, SynProbe
+from overweave.overlay.syn_verdicts import NotChecked, is_red, judge_name, judge_probes, worst
 from overweave.remote.facts.swarm.services import Service, Task
 
 WEB = Placed(Service("web", tasks=(Task("a", "n1"), Task("b", "n2"))))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from overweave.backends.cluster_store.connection import store_client
 from overweave.backends.cluster_store.deploy import start_store
@@ -12,11 +12,12 @@ from overweave.backends.cluster_store.lost_records import data_are_gone
 from overweave.backends.cluster_store.preflight import store
 from overweave.core.errors import Refused, refuse
 from overweave.core.findings import refusals
+from overweave.core.frozen import frozen
 from overweave.overlay.addresses import addresses
 from overweave.overlay.converge import converge
 from overweave.overlay.session import Session
+from overweave.remote.apply.fleet_context import Done, StepContext
 from overweave.remote.apply.run import apply
-from overweave.remote.apply.world import Done, World
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.store import records as store_records
 from overweave.remote.facts.store.remembered import Remembered
@@ -28,7 +29,7 @@ ROUNDS = 3
 """The most plans in a row: the store first if it is down, then records that changed in between."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Rebuilt:
     """``plan`` has everything that was done, and is empty if nothing was missing."""
 
@@ -78,7 +79,7 @@ def with_store(facts: FleetFacts, hosts: Mapping[str, Remembered]) -> Plan:
     return Plan(start.stages + plan.stages) if plan else plan
 
 
-def write_lost_records(session: Session, world: World, confirm: Callable[[Plan], bool]) -> Rebuilt:
+def write_lost_records(session: Session, world: StepContext, confirm: Callable[[Plan], bool]) -> Rebuilt:
     """Write missing records until none are left. ``confirm`` is that of `converge`."""
     plan, facts = make_rebuild(session)
     done = Done()

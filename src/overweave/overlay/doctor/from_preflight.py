@@ -57,7 +57,7 @@ GATHERED_ONCE = (Layer.ROUTE, Layer.FIREWALL)
 
 def preflight_findings(live: Live, places: Places, *, besides: Check | None = None) -> Iterator[Fault]:
     """Leaves out notes that matter only before a deployment."""
-    for check in (*OF_ALL, *backend_of(live.fleet).checks.standing()):
+    for check in (*OF_ALL, *backend_of(live.fleet).checks.preflight_in_doctor()):
         for finding in () if check is besides else check(live.facts):
             matters_now = finding.severity is not Severity.NOTE or finding.check in SHOWN
             if matters_now and finding.check not in REPORTED:

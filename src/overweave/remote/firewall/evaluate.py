@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
 
-from .rules import Act, Chain, Packet, Rule, Span, Table, What
+from overweave.core.frozen import frozen
+
+from .rules import Chain, Packet, PacketField, Rule, RuleAction, Span, Table
 
 RULES_LIMIT = 100_000
 """The most rules that are read for one packet and table. What later rules do is unknown."""
@@ -15,7 +16,7 @@ GUARD = "overweave"
 """Our own tables. They drop what bypasses the tunnel, so the fault is the route and never their rule."""
 
 
-@dataclass(frozen=True)
+@frozen
 class Dropped:
     """A packet that is dropped. ``chain`` is the one at the hook, and ``rule`` is None if the chain's policy
     drops the packet. ``certain`` is False if the packet may also pass, because something about the rules is
@@ -28,7 +29,7 @@ class Dropped:
     path: tuple[str, ...]
 
 
-@dataclass(frozen=True)
+@frozen
 class _Outcome:
     """What may happen to the packet in a chain. It is accepted, gets to the end, or is dropped by a rule.
     ``drops`` has the first and the last such rule."""
@@ -50,7 +51,7 @@ def drops(tables: Iterable[Table], packet: Packet) -> Iterator[Dropped]:
     for table, chain in sorted(met, key=lambda entry: (hooks.index(entry[1].hook), entry[1].priority)):
         walk = _Walk(table.chains, packet)
         outcome = walk.through(chain)
-        by_policy = outcome.at_end and chain.policy is Act.DROP
+        by_policy = outcome.at_end and chain.policy is RuleAction.DROP
         if outcome.drops or by_policy:
             certain = not (outcome.accepted or (outcome.at_end and not by_policy))
             # If the drop is certain, the last rule drops whatever earlier ones may have let through.
@@ -63,7 +64,7 @@ def address_ranges(tables: Iterable[Table]) -> Iterator[Span]:
     """The addresses that rules name. Between the edges of these ranges, all addresses are treated alike."""
     for rule in (rule for table in tables for chain in table.chains.values() for rule in chain.rules):
         for condition in rule.conditions:
-            if condition.what in (What.SOURCE, What.DESTINATION):
+            if condition.what in (PacketField.SOURCE, PacketField.DESTINATION):
                 yield from condition.spans
 
 
@@ -98,21 +99,21 @@ class _Walk:
                 continue
             continues = fits is None
             match rule.act:
-                case Act.ACCEPT:
+                case RuleAction.ACCEPT:
                     accepted = True
-                case Act.DROP:
+                case RuleAction.DROP:
                     drops.append(rule)
-                case Act.RETURN:
+                case RuleAction.RETURN:
                     at_end = True
-                case Act.JUMP | Act.GOTO if rule.target in self._chains:
+                case RuleAction.JUMP | RuleAction.GOTO if rule.target in self._chains:
                     inner = self.through(self._chains[rule.target])
                     accepted |= inner.accepted
                     drops += inner.drops
-                    if rule.act is Act.GOTO:
+                    if rule.act is RuleAction.GOTO:
                         at_end |= inner.at_end
                     else:
                         continues |= inner.at_end
-                case Act.NOTHING:
+                case RuleAction.NOTHING:
                     continues = True
                 case _:
                     accepted, continues = True, True

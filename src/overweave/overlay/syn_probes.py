@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 
 from overweave.agent.syn_probe import CLOSED as CLOSED
 from overweave.agent.syn_probe import OPEN as OPEN
+from overweave.core.frozen import frozen
 from overweave.core.parallel import each
 from overweave.remote.agent import NO_PYTHON, Program
 from overweave.remote.facts.parsing import ip, ipv4, number
@@ -27,15 +28,15 @@ Target = tuple[str, int]
 """An address and a TCP port."""
 
 
-@dataclass(frozen=True)
-class Spot:
+@frozen
+class Netns:
     """A network namespace: its path on a host, "" for the host's own."""
 
     host: str
     path: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class Request:
     """The names to resolve at a spot, and how many probes to send to each target."""
 
@@ -43,7 +44,7 @@ class Request:
     probes: Mapping[Target, int] = field(default_factory=dict)
 
 
-@dataclass(frozen=True)
+@frozen
 class SynProbe:
     """``answer`` is `OPEN`, `CLOSED` or "" for none. ``task`` is the one where it arrived, "" if none saw it.
     It was sent from the address ``source``, and arrived from ``seen_as``."""
@@ -54,7 +55,7 @@ class SynProbe:
     seen_as: str = ""
 
 
-@dataclass(frozen=True)
+@frozen
 class Response:
     """The results at a spot, with the keys of its `Request`. ``problem`` says why there are none."""
 
@@ -63,11 +64,11 @@ class Response:
     problem: str
 
 
-@dataclass(frozen=True)
+@frozen
 class Responses:
     """``watched``: the tasks at which arrivals could be seen."""
 
-    by_spot: Mapping[Spot, Response]
+    by_spot: Mapping[Netns, Response]
     watched: frozenset[str]
 
 
@@ -92,7 +93,7 @@ class _Report(StagedReport):
                 self.arrivals[number(which)] = path, ip(source)
 
 
-def send_probes(session: Session, requests: Mapping[Spot, Request], tasks: Mapping[Spot, str]) -> Responses:
+def send_probes(session: Session, requests: Mapping[Netns, Request], tasks: Mapping[Netns, str]) -> Responses:
     """Serve the requests at all spots at once, and watch ``tasks`` meanwhile. Raises `ConnectionProblem`."""
     token, first = secrets.token_hex(8), (1024 + secrets.randbelow(2048)) << 20
     count = itertools.count(first)
@@ -109,7 +110,7 @@ def send_probes(session: Session, requests: Mapping[Spot, Request], tasks: Mappi
         )
         reaches(watchers[host], READY, SECONDS, session.clock, session.cancel)
 
-    def send(spot: Spot) -> _Report:
+    def send(spot: Netns) -> _Report:
         lines = [f"name {name}" for name in requests[spot].names]
         lines += [f"probe {n} {to} {port}" for (to, port), batch in numbers[spot].items() for n in batch]
         host = session.hosts[spot.host]
@@ -126,12 +127,12 @@ def send_probes(session: Session, requests: Mapping[Spot, Request], tasks: Mappi
         for watcher in watchers.values():
             watcher.close()
     arrivals = {
-        which: (tasks.get(Spot(host, path), ""), source)
+        which: (tasks.get(Netns(host, path), ""), source)
         for host, report in seen.items()
         for which, (path, source) in report.arrivals.items()
     }
 
-    def response(spot: Spot, report: _Report) -> Response:
+    def response(spot: Netns, report: _Report) -> Response:
         probes = {
             to: [SynProbe(*report.answers.get(n, ("", "")), *arrivals.get(n, ("", ""))) for n in batch]
             for to, batch in numbers[spot].items()

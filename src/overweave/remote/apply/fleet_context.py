@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from overweave.core.frozen import frozen
 from overweave.remote.steps import Step
-from overweave.remote.steps.world import World
+from overweave.remote.steps.context import StepContext
 
-__all__ = ["Done", "Ran", "World"]
+__all__ = ["Done", "RunningContainer", "StepContext"]
 
 
-@dataclass(frozen=True)
-class Ran:
+@frozen
+class RunningContainer:
     """A container that ran. ``started`` is its start time, as the engine writes it."""
 
     name: str
@@ -31,4 +32,4 @@ class Done:
     steps: list[Step] = field(default_factory=list)
     islands: list[tuple[str, ...]] = field(default_factory=list)
     uncommitted: set[str] = field(default_factory=set)
-    ran: dict[str, dict[str, Ran]] = field(default_factory=dict)
+    ran: dict[str, dict[str, RunningContainer]] = field(default_factory=dict)

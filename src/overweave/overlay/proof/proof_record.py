@@ -12,7 +12,7 @@ from overweave.overlay.session import Session
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.fleet import FleetFacts
 
-NOTES = "/var/lib/overweave/proven"
+PROOF_RECORDS = "/var/lib/overweave/proven"
 """Where hosts keep the fingerprints of proofs, unless their backend does: a file for each network."""
 NOTE = """\
 if [ "$3" ]; then mkdir -p "$1" && printf %s "$3" > "$1/$2"; else rm -f "$1/$2"; rmdir "$1" 2> /dev/null; fi
@@ -32,14 +32,14 @@ def fingerprint(session: Session, facts: FleetFacts) -> str:
 
 def forget_proof(session: Session) -> None:
     """Remove the record, since the network changes."""
-    write_note(session, b"")
+    write_record(session, b"")
 
 
-def write_note(session: Session, value: bytes) -> None:
+def write_record(session: Session, value: bytes) -> None:
     backend_of(session.fleet).write_proof(session, value)
 
 
-def noted(session: Session, facts: FleetFacts) -> bool:
+def is_proven(session: Session, facts: FleetFacts) -> bool:
     """Whether a green proof of exactly this state is recorded."""
     if len(session.fleet.names) < 2:
         return False
@@ -47,11 +47,11 @@ def noted(session: Session, facts: FleetFacts) -> bool:
 
 
 def write_on_hosts(session: Session, value: bytes) -> None:
-    change = change_script(NOTE, NOTES, session.fleet.network.name, value.decode())
+    change = change_script(NOTE, PROOF_RECORDS, session.fleet.network.name, value.decode())
     each(session.fleet.names, lambda name: session.hosts[name].do(change), cancel=session.cancel).all()
 
 
 def is_on_hosts(session: Session, value: bytes) -> bool:
-    question = query_script('head -c 100 "$1/$2" 2> /dev/null', NOTES, session.fleet.network.name)
+    question = query_script('head -c 100 "$1/$2" 2> /dev/null', PROOF_RECORDS, session.fleet.network.name)
     outcome = each(session.fleet.names, lambda name: session.hosts[name].ask(question), cancel=session.cancel)
     return not outcome.errors and {result.stdout for (result,) in outcome.values.values()} == {value.decode()}

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 
+from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6
 
-from .knocks import CLOSED, SynProbe
 from .proof.matrix import Verdict
 from .service_tasks import Placed
+from .syn_probes import CLOSED, SynProbe
 
 MANY = 5
 UNKNOWN = "the name does not resolve"
@@ -20,7 +20,7 @@ ENGINE_ANSWERS = (
 NOT_LISTENING = "nothing listens at the port"
 
 
-@dataclass(frozen=True)
+@frozen
 class NotChecked(Verdict):
     """Nothing failed, and nothing is proven. ``detail`` says why."""
 

@@ -20,7 +20,7 @@ V = TypeVar("V")
 
 
 @dataclass
-class World:
+class StepContext:
     """The hosts, the store and the clock of a run.
 
     - ``store`` reaches the store through any host that runs it, ``agent`` through a given one. Without
