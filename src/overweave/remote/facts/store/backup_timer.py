@@ -13,7 +13,7 @@ from overweave.remote.facts.boot_unit import file_queries, files_there
 from overweave.remote.facts.parsing import number, properties
 from overweave.remote.facts.question import Question
 
-from .backups import NAME, Backup, parse_name
+from .backups import NAME, StoredBackup, parse_name
 
 UNIT = "overweave-backup.timer"
 SERVICE = "overweave-backup.service"
@@ -54,7 +54,7 @@ class BackupUnit:
     failed: bool = False
     ended: bool = False
     folder: str = ""
-    newest: Backup | None = None
+    newest: StoredBackup | None = None
     now: datetime | None = None
 
 
