@@ -12,7 +12,7 @@ from tests.lab.swarms import remove_ingress
 
 from overweave.lab.waiting import wait_for
 
-pytestmark = [pytest.mark.lab, on_both]
+pytestmark = [pytest.mark.lab, pytest.mark.long, on_both]
 AT = "10.97.77"
 OFF = '{"live-restore": false}'
 FILE = "/etc/docker/daemon.json"

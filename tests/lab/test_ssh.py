@@ -34,6 +34,7 @@ def hardened(clean):
     return clean
 
 
+@pytest.mark.long
 def test_hosts_that_forward_no_ports_and_allow_few_sessions(hardened):
     assert GREEN in hardened.deploy().ok().out
     assert "host1" in hardened.fab("store-status").ok().out
