@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from itertools import permutations
 
-from overweave.agent.memberlist import SwarmMembership
+from overweave.agent.memberlist import Member
 from overweave.backends import choice as backend
 from overweave.backends.cluster_store import agent as store_agent
 from overweave.core.command import Secret
@@ -51,8 +51,7 @@ from overweave.remote.facts.store.backup_timer import BackupUnit
 from overweave.remote.facts.store.service import MADE_FROM, StoreService
 from overweave.remote.facts.swarm.contents import Contents, Service
 from overweave.remote.facts.swarm.contents import Joined as OnNetwork
-from overweave.remote.facts.swarm.nodes import Cluster, Node, SwarmFacts
-from overweave.remote.facts.swarm.nodes import SwarmMembership as Joined
+from overweave.remote.facts.swarm.nodes import Cluster, Node, SwarmFacts, SwarmMembership
 from overweave.remote.facts.tunnel import INTERFACE, RunningTunnel, Tools, TunnelFacts, TunnelPeer
 from overweave.remote.gossip.islands import View
 from overweave.remote.steps import (
@@ -107,7 +106,7 @@ EXEC_START = "/usr/sbin/dockerd -H fd:// $DOCKER_OPTS"
 
 @dataclass
 class Box:
-    """One host. ``containers``: name -> [image, running, labels, networks]; ``member``: `Joined` of one."""
+    """One host. ``containers``: name -> [image, running, labels, networks]; ``member``: its membership."""
 
     name: str
     address: str
@@ -232,7 +231,7 @@ class Box:
                 speaks_consul=self.speaks_consul,
                 speaks_etcd=self.speaks_etcd,
                 reason="" if up else "the engine does not answer",
-                member=Joined(**self.member) if up and self.member else Joined(),
+                member=SwarmMembership(**self.member) if up and self.member else SwarmMembership(),
                 live_restore=self.live_restore,
                 firewall=self.firewall,
                 containers=tuple(map(self._container, self.containers)) if up else (),
@@ -460,9 +459,7 @@ class Site:
         island = next(i for i in self.islands if name in i)
         return View(
             IPv4Address(self.boxes[name].at),
-            tuple(
-                SwarmMembership(n, IPv4Address(self.boxes[n].at), 7946, 1, 0) for n in talking if n in island
-            ),
+            tuple(Member(n, IPv4Address(self.boxes[n].at), 7946, 1, 0) for n in talking if n in island),
         )
 
     def carry_out(self, plan):
