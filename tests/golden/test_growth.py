@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.golden.large_fleet import LargeFleet, shown
 
-from overweave.cli.loudness import LOUDNESS, Loudness
+from overweave.cli.options import LOUDNESS, Loudness
 from overweave.cli.report import text
 from overweave.core.findings import error, note
 from overweave.overlay.addresses import Advertise

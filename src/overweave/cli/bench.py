@@ -15,10 +15,7 @@ from .executor import FleetContext, Section, cluster_task
 from .options import CHANGING_NETWORK, Options, exit_unless
 from .runner import Run, start
 
-SECONDS = (0.1, 60.0)
-STREAMS = (1, 64)
 QUESTION = "Each setting goes on and off several times, and some NICs drop their link for seconds then."
-PORTS = (0, 65535)
 
 
 @cluster_task(
@@ -59,9 +56,9 @@ def bench_overlay(
     """
     if tune and untune:
         raise UsageError("--tune and --untune contradict each other", hint="choose one of them")
-    _check_range("--seconds", seconds, *SECONDS)
-    _check_range("--streams", streams, *STREAMS)
-    _check_range("--port", port, *PORTS)
+    _check_range("--seconds", seconds, 0.1, 60)
+    _check_range("--streams", streams, 1, 64)
+    _check_range("--port", port, 0, 65535)
     wanted = Wanted(seconds, streams, port, all_pairs)
     with start(c, options, read_only=options.dry_run or not (tune or untune)) as run:
         if untune:

@@ -25,8 +25,7 @@ from overweave.core.wording import comma_list
 
 from . import called_as
 from .inventory_file import STDIN, VAGRANT
-from .loudness import LOUDNESS, Loudness
-from .options import HELP, PROOF, Options
+from .options import HELP, LOUDNESS, PROOF, Loudness, Options
 from .signals import interrupt_safely
 
 

@@ -74,7 +74,7 @@ def runbooks(source: bytes, stem: str) -> list[str]:
             warnings.simplefilter("ignore")
             tree = ast.parse(source)
     except (SyntaxError, ValueError, RecursionError, MemoryError):
-        return [_dashed(stem)] if IMPORTS_US.search(source) and b"cluster_task" in source else []
+        return [stem.replace("_", "-")] if IMPORTS_US.search(source) and b"cluster_task" in source else []
     imported = dict(_imported(tree))
     if "overweave" not in imported.values():
         return []
@@ -144,8 +144,4 @@ def _root(decorator: ast.expr) -> str:
 def _task_name(function: ast.FunctionDef, decorator: ast.expr) -> str:
     keywords = decorator.keywords if isinstance(decorator, ast.Call) else []
     names = [k.value.value for k in keywords if k.arg == "name" and isinstance(k.value, ast.Constant)]
-    return str(names[0]) if names else _dashed(function.name)
-
-
-def _dashed(name: str) -> str:
-    return name.replace("_", "-")
+    return str(names[0]) if names else function.name.replace("_", "-")

@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from overweave.core import registry
-from overweave.core.errors import InventoryError, UsageError
+from overweave.core.errors import BadInventory, UsageError
 from overweave.core.model import ALL_AT_ONCE, IMAGES, Batch, Fleet, Host, Tunnel
+from overweave.core.wording import comma_list
 from overweave.inventory import build, decode, hosts_option, load, vagrant
 from overweave.inventory.fields import parse_subnet
 from overweave.inventory.load import Inventory
@@ -46,7 +47,7 @@ def fleet(
     Raises `UsageError` and `InventoryError`, and like `vagrant.reach`.
     """
     chosen = read(hosts, file, may_be_lab=may_be_lab).choose(hosts)
-    if excluded := {word.strip() for word in without.split(",")} - {""}:
+    if excluded := set(comma_list(without)):
         left = tuple(host for host in chosen.hosts if not {host.name, host.access.address} & excluded)
         if not left:
             raise UsageError(f"there is no host but {without}", hint="name those that are left, too")
@@ -60,7 +61,11 @@ def fleet(
         except ValueError as e:
             raise UsageError(f"--subnet: {e}", hint="as in --subnet 10.211.0.0/16") from e
     if mtu:
-        changes["mtu"] = hosts_option.parse_mtu(mtu)
+        if not 1280 <= mtu <= 65535:
+            raise UsageError(
+                f"--mtu: {mtu} is not an MTU", hint="take the underlay's, from 1280 to 65535 bytes"
+            )
+        changes["mtu"] = mtu
     if backend and not registry.find(backend):
         *others, last = registry.installed()
         raise UsageError(f"--backend: there is no '{backend}'", hint=f"take {', '.join(others)} or {last}")
@@ -81,7 +86,7 @@ def read(hosts: Sequence[str], file: str | None = None, *, may_be_lab: bool = Tr
         return _read_source(source, hosts, asked=bool(file))
     lab = above(LAB) if may_be_lab else None
     known = load.read_file(lab) if lab else None
-    if known and known.fleet and (not hosts or _any_known(hosts, known.fleet)):
+    if known and known.fleet and (not hosts or find(known.fleet, *_names(hosts))):
         return known
     if not hosts and (own := above(OWN)):
         return load.read_file(own)
@@ -92,14 +97,6 @@ def read(hosts: Sequence[str], file: str | None = None, *, may_be_lab: bool = Tr
             + " or ".join(f"--inventory {path}" for path in labs),
         )
     return Inventory(None)
-
-
-def with_host(
-    hosts: Sequence[str], name: str, file: str | None = None, *, may_be_lab: bool = True, **changes: Any
-) -> tuple[Fleet, Host | None]:
-    """`fleet`, and its host with this name or address, None if there is none."""
-    chosen = fleet(hosts, file, may_be_lab=may_be_lab, **changes)
-    return chosen, next((host for host in chosen.hosts if name in (host.name, host.access.address)), None)
 
 
 def batch(text: str) -> Batch:
@@ -119,13 +116,11 @@ def batch(text: str) -> Batch:
 def _read_source(source: str, hosts: Sequence[str], *, asked: bool) -> Inventory:
     """``asked``: an option names the source, and not the environment."""
     if source.startswith(VAGRANT):
-        names = [hosts_option.parse_host(host).name for host in hosts_option.expand(hosts)]
-        return Inventory(_vagrant(source.removeprefix(VAGRANT), names), "the machines of Vagrant")
+        return Inventory(_vagrant(source.removeprefix(VAGRANT), _names(hosts)), "the machines of Vagrant")
     if source != STDIN:
         path = Path(source).expanduser()
         if not asked and not path.exists():
-            raise InventoryError(
-                "",
+            raise BadInventory(
                 f"{path}: no such inventory",
                 hint=f"{VARIABLE} in the environment names it: correct it, or `unset {VARIABLE}`",
             )
@@ -140,7 +135,7 @@ def _vagrant(file: str, names: Sequence[str]) -> Fleet:
             f"--vagrant: there is no {MACHINES} here or above", hint="run it in a checkout of Overweave"
         )
     reached = vagrant.reach(vagrantfile.parent, names)
-    wanted = load.load_beside(Path(file).expanduser(), reached) if file else load.of_hosts(reached)
+    wanted = load.read_file(Path(file).expanduser(), reached).choose(()) if file else load.of_hosts(reached)
     machines = (
         replace(host, advertise=host.advertise or PRIVATE, access=replace(host.access, key_learnt=True))
         for host in wanted.hosts
@@ -154,6 +149,11 @@ def _standard_input() -> bytes:
     return sys.stdin.buffer.read(decode.SIZE_LIMIT + 1)
 
 
-def _any_known(hosts: Sequence[str], known: Fleet) -> bool:
-    names = {hosts_option.parse_host(host).name for host in hosts_option.expand(hosts)}
-    return any(host.name in names or host.access.address in names for host in known.hosts)
+def _names(hosts: Sequence[str]) -> list[str]:
+    return [hosts_option.parse_host(host).name for host in hosts_option.expand(hosts)]
+
+
+def find(chosen: Fleet, *names: str) -> Host | None:
+    """The first host with one of these names or addresses."""
+    wanted = set(names)
+    return next((host for host in chosen.hosts if {host.name, host.access.address} & wanted), None)

@@ -22,11 +22,9 @@ def file_of(hosts: Sequence[str], file: str | None = None, *, may_be_lab: bool =
     source = file or os.environ.get(VARIABLE)
     if source == STDIN:
         return None
-    if source and source.startswith(VAGRANT):
-        source = source.removeprefix(VAGRANT)
-        return Path(source).expanduser() if source else None
     if source:
-        return Path(source).expanduser()
+        path = source.removeprefix(VAGRANT)
+        return Path(path).expanduser() if path else None
     if hosts:
         return None
     return (above(LAB) if may_be_lab else None) or above(OWN)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from contextvars import ContextVar
 from dataclasses import replace
+from enum import Enum
 
 from invoke.exceptions import Exit
 
@@ -52,6 +54,17 @@ HELP = {
     "new-containers": "test between new containers instead of the anchors",
 }
 """The help of options with these names, for tasks that have no other."""
+
+
+class Loudness(Enum):
+    """How much a run prints besides its result and its errors, as --quiet and --verbose say."""
+
+    QUIET = 0
+    PROGRESS = 1
+    VERBOSE = 2
+
+
+LOUDNESS = ContextVar("LOUDNESS", default=Loudness.PROGRESS)
 
 
 @frozen

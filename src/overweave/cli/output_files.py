@@ -6,7 +6,8 @@ import errno
 import json
 import os
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -106,10 +107,7 @@ def wanted(**files: str | None) -> Reports:
         place = STDOUT if target == STDOUT else os.path.realpath(target)
         if place in taken:
             both = "standard output" if target == STDOUT else target
-            raise UsageError(
-                f"--{taken[place]} and --{option} are both {both}",
-                hint="name a file for each",
-            )
+            raise UsageError(f"--{taken[place]} and --{option} are both {both}", hint="name a file for each")
         taken[place] = option
         if target != STDOUT:
             _try_out(option, target)
@@ -142,28 +140,21 @@ def write(option: str, target: str, words: str) -> None:
     if target == STDOUT:
         sys.stdout.write(words)
         return
-    # Replaces the file that a link leads to, not the link.
-    path = Path(os.path.realpath(target))
-    try:
+    with _real_path(option, target) as path:
         if _is_stream(path):
             path.write_text(words, encoding="utf-8")
         elif not path.parent.is_dir():
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
         else:
             write_atomically(path, words)
-    except OSError as e:
-        raise _unwritable(option, target, e) from e
 
 
 def _try_out(option: str, target: str) -> None:
-    path = Path(os.path.realpath(target))
-    try:
+    with _real_path(option, target) as path:
         if path.is_dir():
             raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR))
         if not _is_stream(path):
             try_out(path)
-    except OSError as e:
-        raise _unwritable(option, target, e) from e
 
 
 def _is_stream(path: Path) -> bool:
@@ -172,5 +163,10 @@ def _is_stream(path: Path) -> bool:
     return path.exists() and not path.is_file() and not path.is_dir()
 
 
-def _unwritable(option: str, target: str, error: OSError) -> UsageError:
-    return UsageError(f"--{option} {target}: {error.strerror}", hint="name a file that can be written")
+@contextmanager
+def _real_path(option: str, target: str) -> Iterator[Path]:
+    """The file that a link leads to, so that the link stays. Errors in the block name the option."""
+    try:
+        yield Path(os.path.realpath(target))
+    except OSError as e:
+        raise UsageError(f"--{option} {target}: {e.strerror}", hint="name a file that can be written") from e

@@ -14,7 +14,7 @@ from overweave.core.printable import one_line
 from overweave.core.protocols import STEP_DONE, Record
 
 from . import output_files
-from .loudness import LOUDNESS, Loudness
+from .options import LOUDNESS, Loudness
 from .timeline import Timeline
 
 LINE = 2000

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -11,6 +10,7 @@ from pathlib import Path
 from invoke.collection import Collection
 from invoke.parser.argument import Argument
 
+from .called_as import FAB
 from .collection import collect
 from .executor import MACHINES, OUTPUT, SHORT
 
@@ -38,7 +38,7 @@ Option = tuple[str, str]
 
 def page(tasks: Collection) -> str:
     """Markdown, with tasks by name."""
-    return re.sub(r"(?<![\w./-])fab(?= [a-z-])", "overweave", "\n".join(_page_lines(tasks))) + "\n"
+    return FAB.sub("overweave", "\n".join(_page_lines(tasks))) + "\n"
 
 
 def _page_lines(tasks: Collection) -> Iterator[str]:

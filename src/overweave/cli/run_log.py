@@ -40,7 +40,7 @@ class RunLog:
     def __init__(self, task: str, head: str, warn: Callable[[str], None]) -> None:
         self._task = re.sub(r"[^\w.-]+", "_", task, flags=re.ASCII) or "run"
         self._warn = warn
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
         self._started = time.monotonic()
         self._file: int | None = None
         self.path: Path | None = None
@@ -91,9 +91,7 @@ class RunLog:
         self.path = path
 
     def _give_up(self, error: OSError) -> None:
-        if self._file is not None:
-            os.close(self._file)
-            self._file = None
+        self.close()
         self._warn(f"warning: no log of this run can be written: {error}")
 
 

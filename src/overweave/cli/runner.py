@@ -97,6 +97,7 @@ def start(c: FleetContext, options: Options, progress: Progress | None = None, *
 
 def host_of(c: FleetContext, options: Options, name: str) -> tuple[Fleet, Host | None]:
     """The fleet of the command line, and its host with this name or address, if there is one."""
-    return fleet.with_host(
-        c.host_names, name, options.inventory, may_be_lab=not c.own_ssh_config, network=options.network
+    wanted = fleet.fleet(
+        c.host_names, options.inventory, may_be_lab=not c.own_ssh_config, network=options.network
     )
+    return wanted, fleet.find(wanted, name)

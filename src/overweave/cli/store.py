@@ -8,12 +8,7 @@ from rich.console import Group
 
 from overweave.backends.cluster_store import store_facts
 from overweave.backends.cluster_store.backup import on_hosts, restore, save
-from overweave.backends.cluster_store.backup.file import (
-    automatic_backup_path,
-    may_write,
-    read_backup,
-    write_backup,
-)
+from overweave.backends.cluster_store.backup.file import keep_backup, may_write, read_backup, write_backup
 from overweave.backends.cluster_store.backup.format import Backup
 from overweave.backends.cluster_store.gather import gather_for_store
 from overweave.backends.cluster_store.rebuild.rebuild import make_rebuild, write_lost_records
@@ -158,15 +153,10 @@ def store_restore(c: FleetContext, file: str, options: Options = CHANGING, force
             return
         run.ask(shown, f"This replaces all data of the store by the backup {backup.about.summary}.")
 
-        def keep(before: Backup) -> Path:
-            path = automatic_backup_path(before.about.made)
-            write_backup(path, before)
-            return path
-
         def show_repair(checked: Checkup, repair: Plan) -> None:
             run.print(Group(text.checkup(checked), run.text_of(repair)))
 
-        result = restore.restore_backup(run.session, plan, keep, show_repair)
+        result = restore.restore_backup(run.session, plan, keep_backup, show_repair)
         seconds = run.progress.seconds
         restored = store_text.restored(result.before, seconds)
         report = Group(text.checkup(result.repair.after), text.proof(result.matrix), restored)

@@ -9,7 +9,7 @@ from pathlib import Path
 from rich.console import Group
 from rich.text import Text
 
-from overweave.backends.cluster_store.backup.file import automatic_backup_path, write_backup
+from overweave.backends.cluster_store.backup.file import keep_backup
 from overweave.backends.cluster_store.backup.format import Backup
 from overweave.backends.cluster_store.servers.run import (
     AddServers,
@@ -113,12 +113,7 @@ def store_upgrade(c: FleetContext, image: str = "", options: Options = CHANGING)
 
     Example: fab store-upgrade --image hashicorp/consul:1.16.6
     """
-
-    def keep(before: Backup) -> Path:
-        path = automatic_backup_path(before.about.made, before="upgrade")
-        write_backup(path, before)
-        return path
-
+    keep = partial(keep_backup, before="upgrade")
     with start(c, options) as run:
         planned = make_upgrade(run.session, run.session.wanted, image or run.session.fleet.store.image)
         _change_servers(run, planned, "The store's servers restart one after the other.", keep)

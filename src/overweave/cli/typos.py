@@ -70,9 +70,8 @@ def unreadable(error: Exception) -> UsageError:
 def nearest(word: str, names: Iterable[str]) -> list[str]:
     """The names that begin with a word, or else the most similar one."""
     known = sorted(names)
-    return [name for name in known if name.startswith(word)][:MOST] or difflib.get_close_matches(
-        word, known, n=1, cutoff=LIKE
-    )
+    longer = [name for name in known if name.startswith(word)]
+    return longer[:MOST] or difflib.get_close_matches(word, known, n=1, cutoff=LIKE)
 
 
 def _plain(message: str, context: ParserContext | None, program: str, help_of: str) -> UsageError:

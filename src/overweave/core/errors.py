@@ -2,7 +2,7 @@
 
     OverweaveError
     +-- UsageError           2   the command line or the inventory is wrong; no host was contacted
-    |   +-- InventoryError       ... at a path of the inventory file
+    |   +-- InventoryError       ... at a path of the inventory file; BadInventory has no path
     +-- ConnectionProblem    3   a host can't be reached, or refuses the login
     |   +-- Unreachable          ... as if it were off
     |   +-- HostKeyProblem       ... because its key is unknown or has changed
@@ -63,6 +63,13 @@ class InventoryError(UsageError):
     def __init__(self, where: str, message: str, *, hint: str = "") -> None:
         super().__init__(f"{where}: {message}" if where else message, hint=hint)
         self.where = where
+
+
+class BadInventory(InventoryError):
+    """About an inventory as a whole, or a line of its text."""
+
+    def __init__(self, message: str, *, hint: str = "") -> None:
+        super().__init__("", message, hint=hint)
 
 
 class ConnectionProblem(OverweaveError):

@@ -18,6 +18,11 @@ class Severity(StrEnum):
     WARNING = "warning"
     NOTE = "note"
 
+    def finding(
+        self, check: str, seen: str, *, matters: str = "", fix: str = "", host: str = "", peer: str = ""
+    ) -> Finding:
+        return Finding(check, self, seen, matters, fix, host, peer)
+
 
 class Outage(Flag):
     """What a fault can take away from a host."""
@@ -80,22 +85,7 @@ class Finding:
         return Refused(text, host=self.where, hint=self.fix)
 
 
-def error(
-    check: str, seen: str, *, matters: str = "", fix: str = "", host: str = "", peer: str = ""
-) -> Finding:
-    return Finding(check, Severity.ERROR, seen, matters, fix, host, peer)
-
-
-def warning(
-    check: str, seen: str, *, matters: str = "", fix: str = "", host: str = "", peer: str = ""
-) -> Finding:
-    return Finding(check, Severity.WARNING, seen, matters, fix, host, peer)
-
-
-def note(
-    check: str, seen: str, *, matters: str = "", fix: str = "", host: str = "", peer: str = ""
-) -> Finding:
-    return Finding(check, Severity.NOTE, seen, matters, fix, host, peer)
+error, warning, note = Severity.ERROR.finding, Severity.WARNING.finding, Severity.NOTE.finding
 
 
 def refusals(findings: Iterable[Finding]) -> list[Refused]:

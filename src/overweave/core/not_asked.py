@@ -72,9 +72,8 @@ def unanswered(error: OverweaveError) -> dict[str, OverweaveError]:
 def unreached(outcome: Outcome[str, None]) -> Mapping[str, OverweaveError]:
     """The hosts that could not be connected to. Raises their errors if no host is left, or if one has a
     different kind of problem."""
-    if not outcome.values or not all(
-        isinstance(error, ConnectionProblem) for error in outcome.errors.values()
-    ):
+    errors = outcome.errors.values()
+    if not outcome.values or not all(isinstance(error, ConnectionProblem) for error in errors):
         outcome.all()
     return outcome.errors
 
@@ -86,12 +85,10 @@ def all_needed(outcome: Outcome[str, None]) -> None:
         outcome.all()
     except OverweaveError as e:
         if outcome.values and all(isinstance(error, Unreachable) for error in outcome.errors.values()):
+            silent = outcome.errors
             e.also += [
                 "nothing was changed: this command needs all of its hosts",
-                f"-> to go on without {', '.join(outcome.errors)}, use -H {','.join(outcome.values)}",
-                *(
-                    f"-> if {name} is gone for good: `fab remove-host {name} --dead`"
-                    for name in outcome.errors
-                ),
+                f"-> to go on without {', '.join(silent)}, use -H {','.join(outcome.values)}",
+                *(f"-> if {name} is gone for good: `fab remove-host {name} --dead`" for name in silent),
             ]
         raise

@@ -16,6 +16,7 @@ from functools import cache
 from pathlib import Path
 
 from .errors import UsageError
+from .grouping import grouped
 from .printable import one_line
 
 NOT_GIVEN, NO_PORT = "overweave-not-given", "65535"
@@ -65,11 +66,8 @@ def ask_ssh(name: str, configuration: str, options: tuple[str, ...] = ()) -> Map
         reason = re.sub(r"^/dev/stdin:? ", "", reasons[0]) if reasons else "it does not say why"
         # This is the same for all hosts, so it is reported once.
         raise UsageError(f"refuses its configuration: {reason}", host="ssh", hint="correct that line")
-    values: dict[str, list[str]] = {}
-    for line in asked.stdout.splitlines():
-        keyword, _, value = line.partition(" ")
-        values.setdefault(keyword, []).append(value)
-    return values
+    lines = (line.partition(" ") for line in asked.stdout.splitlines())
+    return grouped((keyword, value) for keyword, _, value in lines)
 
 
 def refuse_for_shells(*names: str) -> None:

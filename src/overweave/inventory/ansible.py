@@ -9,18 +9,19 @@ import os
 import re
 import shlex
 import subprocess
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from shutil import which
 from typing import Any
 
-from overweave.core.errors import InventoryError
+from overweave.core.errors import BadInventory, InventoryError
 from overweave.core.printable import one_line
 
 from .fields import read_number
 from .plain import Plain, Reading
-from .ssh_settings import settings_of
+from .ssh_config import settings_of
 
 PROGRAM = "ansible-inventory"
 SETTINGS = {
@@ -80,8 +81,7 @@ def _are_groups(value: Mapping[str, object], kind: type) -> bool:
 def unreadable(path: Path | None) -> InventoryError:
     """The error for an inventory that only Ansible's own program can read."""
     typed = shlex.join((PROGRAM, "-i", str(path or "FILE"), "--list"))
-    return InventoryError(
-        "",
+    return BadInventory(
         f"is an inventory for Ansible, which its program {PROGRAM} reads",
         hint=f"pipe in what that prints: {typed} | fab show-inventory --inventory -",
     )
@@ -108,8 +108,7 @@ def list_inventory(path: Path) -> str:
         reasons = [match[1] for line in errors if (match := REASON.fullmatch(line))]
         reasons += [line for line in errors if line.startswith(("ERROR", "[ERROR]"))]
         reason = (*reasons, *errors[-1:], "it says nothing")[0]
-        raise InventoryError(
-            "",
+        raise BadInventory(
             f"Ansible can't read it: {one_line(reason, 300)}",
             hint=f"try {PROGRAM} -i {shlex.quote(str(path))} --list",
         )
@@ -121,17 +120,14 @@ def _refuse_other_encodings(path: Path) -> None:
     with path.open("rb") as file:
         start = file.read(1000).lstrip()
     if start.startswith(b"```"):
-        raise InventoryError(
-            "",
+        raise BadInventory(
             "is an inventory for Ansible between the marks of a code block",
             hint="remove its first and its last line",
         )
     if b"\0" in start or (start.startswith(codecs.BOM_UTF8) and path.suffix.lower() not in YAML):
         encoding = "UTF-16" if b"\0" in start else "UTF-8 with a byte-order mark"
-        raise InventoryError(
-            "",
-            f"is {encoding}, which Ansible does not read",
-            hint="save it as UTF-8 without a byte-order mark",
+        raise BadInventory(
+            f"is {encoding}, which Ansible does not read", hint="save it as UTF-8 without a byte-order mark"
         )
 
 
@@ -149,7 +145,12 @@ def _environment(path: Path) -> dict[str, str]:
 def hosts_of(data: Mapping[str, Any]) -> Reading:
     """The hosts in the output of `ansible-inventory --list`, with the keys of an inventory."""
     meta = _as_mapping(data.get("_meta"))
-    groups = {name: _as_group(value) for name, value in data.items() if name != "_meta"}
+    # Scripts may print only the list of a group's hosts.
+    groups = {
+        name: {"hosts": value} if isinstance(value, list) else _as_mapping(value)
+        for name, value in data.items()
+        if name != "_meta"
+    }
     of_hosts = _as_mapping(meta.get("hostvars"))
     groups.setdefault("all", {"hosts": [*of_hosts], "children": [*groups]})
     inherited = _group_variables(groups)
@@ -227,8 +228,8 @@ def _parse_ssh_arguments(text: str) -> dict[str, Any]:
     try:
         words = shlex.split(text)
     except ValueError as e:
-        raise InventoryError(
-            "", f"'{one_line(text, 100)}' can't be read: {e}", hint="close the quotation mark"
+        raise BadInventory(
+            f"'{one_line(text, 100)}' can't be read: {e}", hint="close the quotation mark"
         ) from None
     return settings_of(["host"], options=words)["host"]
 
@@ -238,21 +239,12 @@ def _unwrap(where: str, name: str, value: object) -> object:
     if isinstance(value, dict) and "__ansible_unsafe" in value:
         return value["__ansible_unsafe"]
     if isinstance(value, dict) and "__ansible_vault" in value:
-        raise InventoryError(
-            f"{where}.{name}", "is encrypted by Ansible Vault", hint="give the host a plain value"
-        )
-    if isinstance(value, str) and "{{" in value:
-        raise InventoryError(
-            f"{where}.{name}",
-            f"is a template, which {PROGRAM} leaves as it is",
-            hint="give the host a plain value",
-        )
-    return value
-
-
-def _as_group(value: object) -> Mapping[str, Any]:
-    """A group as a mapping. Scripts may print only the list of its hosts."""
-    return {"hosts": value} if isinstance(value, list) else _as_mapping(value)
+        why = "is encrypted by Ansible Vault"
+    elif isinstance(value, str) and "{{" in value:
+        why = f"is a template, which {PROGRAM} leaves as it is"
+    else:
+        return value
+    raise InventoryError(f"{where}.{name}", why, hint="give the host a plain value")
 
 
 def _as_mapping(value: object) -> Mapping[str, Any]:
@@ -323,19 +315,15 @@ def _group_variables(groups: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[
 
 def _depths(groups: Mapping[str, Mapping[str, Any]]) -> dict[str, int]:
     """How many levels each group is below `all`, by the longest path."""
-    parents = dict.fromkeys(groups, 0)
-    for group in groups.values():
-        for child in _strings(group.get("children")):
-            if child in parents:
-                parents[child] += 1
+    children = {name: _strings(group.get("children")) for name, group in groups.items()}
+    parents = Counter(child for its in children.values() for child in its)
     depths = dict.fromkeys(groups, 0)
-    ready = [name for name, count in parents.items() if not count]
+    ready = [name for name in groups if not parents[name]]
     while ready:
         name = ready.pop()
-        for child in _strings(groups[name].get("children")):
-            if child in parents:
-                depths[child] = max(depths[child], depths[name] + 1)
-                parents[child] -= 1
-                if not parents[child]:
-                    ready.append(child)
+        for child in (child for child in children[name] if child in groups):
+            depths[child] = max(depths[child], depths[name] + 1)
+            parents[child] -= 1
+            if not parents[child]:
+                ready.append(child)
     return depths

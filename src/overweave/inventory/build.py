@@ -7,27 +7,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from overweave.core import model
 from overweave.core.errors import InventoryError
-from overweave.core.model import (
-    CONSUL,
-    ENCRYPTED,
-    ETCD,
-    IMAGES,
-    MTU_OPTION,
-    PORTS,
-    SERVICE,
-    SWARM,
-    Access,
-    Archive,
-    Fleet,
-    Host,
-    Images,
-    Network,
-    Schedule,
-    Store,
-    Swarm,
-    Tunnel,
-)
+from overweave.core.model import CONSUL, ENCRYPTED, ETCD, IMAGES, MTU_OPTION, PORTS, SERVICE, SWARM
 from overweave.core.store_versions import of_tag, unfit
 
 from .hosts_option import split_target
@@ -35,7 +17,7 @@ from .networks import only_in_swarm, refuse_unknown, wanted_networks
 from .schema import GivenArchive, GivenHost, GivenInventory, GivenSsh, GivenStore
 
 
-def build_fleet(wanted: GivenInventory, folder: Path) -> Fleet:
+def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
     hosts = [
         _build_host(name, given_host or GivenHost(), wanted.ssh, folder)
         for name, given_host in wanted.hosts.items()
@@ -43,25 +25,24 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> Fleet:
     for group, names in wanted.groups.items():
         refuse_unknown(f"groups.{group}", names, tuple(wanted.hosts))
     _refuse_other_backends(hosts, wanted)
-    servers = ("store", [host.name for host in hosts if host.store])
-    _refuse_count("store.servers", wanted.store.servers, hosts, servers, "run the store")
+    _refuse_count("store.servers", wanted.store.servers, hosts, "store", "run the store")
     _refuse_own_store_settings(hosts, wanted.store)
     archives = {}
     for image, spec in wanted.images.archives.items():
         archive = GivenArchive(path=spec) if isinstance(spec, str) else spec
-        archives[image] = Archive(
+        archives[image] = model.Archive(
             _resolve(folder, archive.path, f"images.archives.{image}"),
             tuple(archive.entrypoint),
             tuple(archive.command),
         )
-    fleet = Fleet(
+    fleet = model.Fleet(
         hosts=tuple(hosts),
-        network=Network(**dict(wanted.network)),
+        network=model.Network(**dict(wanted.network)),
         store=_build_store(wanted.store, wanted.backend),
-        images=Images(wanted.images.probe, archives),
+        images=model.Images(wanted.images.probe, archives),
         backend=wanted.backend,
-        swarm=Swarm(**dict(wanted.swarm)),
-        tunnel=Tunnel(wanted.underlay.port, wanted.underlay.subnet) if wanted.underlay else None,
+        swarm=model.Swarm(**dict(wanted.swarm)),
+        tunnel=model.Tunnel(wanted.underlay.port, wanted.underlay.subnet) if wanted.underlay else None,
     )
     if wanted.networks is not None:
         fleet = replace(fleet, networks=wanted_networks(wanted.networks, fleet))
@@ -73,7 +54,7 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> Fleet:
     return fleet
 
 
-def _build_host(name: str, host: GivenHost, ssh: GivenSsh, folder: Path) -> Host:
+def _build_host(name: str, host: GivenHost, ssh: GivenSsh, folder: Path) -> model.Host:
     user, address, port = split_target(host.address or name)
     for key, beside, own in (("user", user, host.user), ("port", port, host.port)):
         if beside and own and beside != own:
@@ -87,7 +68,7 @@ def _build_host(name: str, host: GivenHost, ssh: GivenSsh, folder: Path) -> Host
         files[key] = tuple(
             _resolve(folder, text, where) for text in of_host or getattr(ssh, key) or () if text
         )
-    access = Access(
+    access = model.Access(
         address=address,
         user=host.user or user or ssh.user,
         port=host.port or port or ssh.port,
@@ -98,23 +79,24 @@ def _build_host(name: str, host: GivenHost, ssh: GivenSsh, folder: Path) -> Host
         jump=host.jump or (None if host.proxy_command else ssh.jump),
         proxy_command=host.proxy_command or (None if host.jump else ssh.proxy_command),
     )
-    return Host(name, access, host.advertise, host.store, host.zone or "", host.manager, host.endpoint or "")
+    zone, endpoint = host.zone or "", host.endpoint or ""
+    return model.Host(name, access, host.advertise, host.store, zone, host.manager, endpoint)
 
 
-def refuse_encrypted(fleet: Fleet) -> None:
+def refuse_encrypted(fleet: model.Fleet) -> None:
     """Raises `InventoryError` if the network is to be encrypted, and its backend can't do that."""
     if ENCRYPTED in fleet.network.options and not fleet.in_swarm:
         raise only_in_swarm(f"network.options.{ENCRYPTED}")
 
 
-def _build_store(wanted: GivenStore, backend: str) -> Store:
+def _build_store(wanted: GivenStore, backend: str) -> model.Store:
     address, _, port = (wanted.external or "").partition(":")
     # Each of these keys makes sense for one kind of store only, so it decides the kind.
     of_one_kind = {"kind", "image", "port", "options", "run_as", "tls", "backup"}
     kind = wanted.kind or (backend if backend in IMAGES else CONSUL)
     values: dict[str, Any] = {
         **dict(wanted),
-        "backup": Schedule(**dict(wanted.backup)),
+        "backup": model.Schedule(**dict(wanted.backup)),
         "kind": kind,
         "image": wanted.image or IMAGES[kind],
         "port": int(port) if port else wanted.port or PORTS[kind],
@@ -123,10 +105,10 @@ def _build_store(wanted: GivenStore, backend: str) -> Store:
     }
     if refused := unfit(kind, of_tag(values["image"])):
         raise InventoryError("store.image", refused.message, hint=refused.hint)
-    return Store(**values)
+    return model.Store(**values)
 
 
-def _refuse_own_store_settings(hosts: Sequence[Host], wanted: GivenStore) -> None:
+def _refuse_own_store_settings(hosts: Sequence[model.Host], wanted: GivenStore) -> None:
     """Refuses settings of our own store where somebody else runs it, and an image for a store that runs as a
     service."""
     if wanted.run_as == SERVICE and "image" in wanted.model_fields_set:
@@ -140,18 +122,14 @@ def _refuse_own_store_settings(hosts: Sequence[Host], wanted: GivenStore) -> Non
     ours = {"servers", "options", "backup", "image", "port", "tls", "run_as"}
     misplaced = {f"store.{name}": name for name in sorted(wanted.model_fields_set & ours)}
     misplaced |= {f"hosts.{host.name}.store": "store: true" for host in hosts if host.store}
+    hints = {"port": "write the port after the address: HOST:PORT"}
     for where, key in misplaced.items():
-        hint = (
-            "write the port after the address: HOST:PORT"
-            if key == "port"
-            else f"remove `{key}`, or `external`"
-        )
+        hint = hints.get(key, f"remove `{key}`, or `external`")
         raise InventoryError(where, "is not for a store that somebody else runs", hint=hint)
 
 
-def _refuse_other_backends(hosts: Sequence[Host], wanted: GivenInventory) -> None:
+def _refuse_other_backends(hosts: Sequence[model.Host], wanted: GivenInventory) -> None:
     """Refuses settings for another backend than the one that was asked for by name."""
-    managers = [host.name for host in hosts if host.manager]
     if wanted.backend == SWARM:
         marked = [f"hosts.{host.name}.store" for host in hosts if host.store]
         if misplaced := marked or ["store"] * bool(wanted.store.model_fields_set):
@@ -164,11 +142,11 @@ def _refuse_other_backends(hosts: Sequence[Host], wanted: GivenInventory) -> Non
         for name in sorted(wanted.store.model_fields_set & only):
             raise InventoryError(f"store.{name}", "is for a store in Consul", hint=f"remove `{name}`")
     if wanted.backend in IMAGES:
-        marked = [f"hosts.{name}.manager" for name in managers]
+        marked = [f"hosts.{host.name}.manager" for host in hosts if host.manager]
         if misplaced := marked or ["swarm"] * bool(wanted.swarm.model_fields_set):
             raise InventoryError(misplaced[0], "is for a swarm", hint="remove it, or say `backend: swarm`")
     number = wanted.swarm.managers
-    _refuse_count("swarm.managers", number, hosts, ("manager", managers), "are the managers")
+    _refuse_count("swarm.managers", number, hosts, "manager", "are the managers")
     if number and number % 2 == 0:
         raise InventoryError(
             "swarm.managers",
@@ -177,11 +155,9 @@ def _refuse_other_backends(hosts: Sequence[Host], wanted: GivenInventory) -> Non
         )
 
 
-def _refuse_count(
-    where: str, count: int | None, hosts: Sequence[Host], marked: tuple[str, Sequence[str]], do: str
-) -> None:
-    """Refuses more hosts ``marked`` with a key than ``count``, and a ``count`` above the number of hosts."""
-    key, names = marked
+def _refuse_count(where: str, count: int | None, hosts: Sequence[model.Host], key: str, do: str) -> None:
+    """Refuses more hosts marked with ``key`` than ``count``, and a ``count`` above the number of hosts."""
+    names = [host.name for host in hosts if getattr(host, key)]
     if count and len(names) > count:
         raise InventoryError(
             where,

@@ -1,21 +1,26 @@
-"""Decodes an inventory file: UTF-8, or UTF-16 as Windows saves it. Makes all line ends alike."""
+"""Decodes an inventory: UTF-8, or UTF-16 as Windows saves it. Finds characters that are not what they look
+like, as in text copied from web pages, mails and spreadsheets."""
 
 from __future__ import annotations
 
 import json
+import unicodedata
+from collections.abc import Iterator
 from pathlib import Path
 
-from overweave.core.errors import InventoryError
+from overweave.core.errors import BadInventory, InventoryError
 
 SIZE_LIMIT = 64 << 20
 """The most bytes of an inventory. `ansible-inventory --list` repeats a group's variables for each host: 150
 variables make 12 kB a host."""
+QUOTES = "\u201c\u201d\u201e\u201f\u2018\u2019\u201a\u201b"
+"""What word processors turn plain quotation marks into."""
 
 
 def decode_text(data: bytes) -> str:
-    """Raises `InventoryError` with the line and the character that can't be read."""
+    """Makes all line ends alike. Raises `InventoryError` with the line and character that can't be read."""
     if len(data) > SIZE_LIMIT:
-        raise InventoryError("", f"is larger than {SIZE_LIMIT >> 20} MB, which no inventory is")
+        raise BadInventory(f"is larger than {SIZE_LIMIT >> 20} MB, which no inventory is")
     # This recognises byte-order marks, and UTF-16 without one by its zeros.
     encoding = json.detect_encoding(data)
     try:
@@ -25,20 +30,19 @@ def decode_text(data: bytes) -> str:
     text = text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
     if "\0" in text:
         line = text.count("\n", 0, text.index("\0")) + 1
-        raise InventoryError("", f"line {line} has a NUL character: this is not a text file")
+        raise BadInventory(f"line {line} has a NUL character: this is not a text file")
     return text
 
 
 def _undecodable(data: bytes, encoding: str, at: int) -> InventoryError:
     if not encoding.startswith("utf-8"):
-        return InventoryError("", f"byte {at + 1} is not {encoding.upper()}", hint="save the file as UTF-8")
+        return BadInventory(f"byte {at + 1} is not {encoding.upper()}", hint="save the file as UTF-8")
     before = data[:at].decode(encoding)
     line, column = before.count("\n") + 1, len(before) - before.rfind("\n")
     byte = data[at : at + 1]
     shown = byte.decode("cp1252", errors="replace")
     known = f"'{shown}' in Windows-1252" if shown.isprintable() and shown != "\ufffd" else "no text"
-    return InventoryError(
-        "",
+    return BadInventory(
         f"line {line}, character {column}: byte 0x{byte.hex()} is {known}, and not UTF-8",
         hint="save the file as UTF-8, as `iconv -f WINDOWS-1252 -t UTF-8 FILE` prints it",
     )
@@ -50,8 +54,33 @@ def bytes_of(path: Path) -> bytes:
             # One byte more than allowed shows that it is too large. The size of /dev/zero would not.
             return file.read(SIZE_LIMIT + 1)
     except FileNotFoundError:
-        raise InventoryError(
-            "", "no such inventory", hint="see inventory/example.yml, or give the hosts with -H"
+        raise BadInventory(
+            "no such inventory", hint="see inventory/example.yml, or give the hosts with -H"
         ) from None
     except OSError as e:
-        raise InventoryError("", f"can't be read: {e.strerror}") from e
+        raise BadInventory(f"can't be read: {e.strerror}") from e
+
+
+def odd_characters(text: str) -> Iterator[tuple[int, str]]:
+    """The index of each character that is invisible, or only looks like a plain one, and its name with an
+    article."""
+    if text.isascii() and text.isprintable():
+        return
+    for at, character in enumerate(text):
+        if character in QUOTES or (character != " " and _odd(character)):
+            name = character_name(character)
+            yield at, f"{'an' if name[0] in 'aeiou' else 'a'} {name}"
+
+
+def character_name(character: str) -> str:
+    """For example ``no-break space (U+00A0)``."""
+    named = {"\t": "tab", "\n": "line end", "\r": "carriage return", "\x1b": "escape character"}
+    name = named.get(character) or unicodedata.name(character, "control character").lower()
+    return f"{name} (U+{ord(character):04X})"
+
+
+def _odd(character: str) -> bool:
+    if unicodedata.category(character)[0] in "CZ":
+        return True
+    # Full-width letters, ligatures and the like are variants of plain ones; letters with accents are not.
+    return unicodedata.decomposition(character).startswith("<")

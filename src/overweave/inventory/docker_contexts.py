@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
-from overweave.core.errors import InventoryError
+from overweave.core.errors import BadInventory, InventoryError
 from overweave.core.printable import one_line
 
 TABLE = re.compile(r"NAME\s.*\bDOCKER ENDPOINT\b")
@@ -17,8 +17,7 @@ TABLE = re.compile(r"NAME\s.*\bDOCKER ENDPOINT\b")
 def refuse_table(text: str) -> None:
     """Raises `InventoryError` for what `docker context ls` prints without an option."""
     if TABLE.match(text.lstrip()):
-        raise InventoryError(
-            "",
+        raise BadInventory(
             "is the table that `docker context ls` prints for people",
             hint="take what it prints for programs: docker context ls --format '{{json .}}'",
         )
@@ -38,24 +37,20 @@ def hosts_of(value: Any) -> dict[str, dict[str, Any]]:
     for number, context in enumerate(contexts, 1):
         name, endpoint = context.get("Name"), _engine_address(context)
         if not isinstance(name, str) or not name:
-            raise InventoryError("", f"context {number} has no name")
+            raise BadInventory(f"context {number} has no name")
         if endpoint is None:
             raise InventoryError(f"hosts.{name}", "has neither `DockerEndpoint` nor `Endpoints`")
         try:
             place = urlsplit(endpoint)
-            access = {
-                "address": place.hostname,
-                "user": place.username,
-                "port": place.port and str(place.port),
-            }
+            port = place.port and str(place.port)
         except ValueError as e:
             shown = one_line(endpoint, 100)
             raise InventoryError(f"hosts.{name}", f"'{shown}' is no address of an engine: {e}") from e
         if place.scheme == "ssh":
+            access = {"address": place.hostname, "user": place.username, "port": port}
             hosts[name] = {key: value for key, value in access.items() if value}
     if not hosts:
-        raise InventoryError(
-            "",
+        raise BadInventory(
             "no context has an engine that is reached by ssh",
             hint="`docker context ls` shows their addresses, which must begin with ssh://",
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
+from contextlib import suppress
 from ipaddress import AddressValueError, IPv4Network, IPv6Address, NetmaskValueError
 from typing import Annotated, Any
 
@@ -11,7 +12,7 @@ from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, JsonValue, W
 
 from overweave.core.printable import one_line
 
-from .characters import character_name, odd_characters
+from .decode import character_name, odd_characters
 from .plain import FOUR_NUMBERS, NUMBER, PLAIN_HOST, Plain
 
 NAME = r"^[A-Za-z0-9]([A-Za-z0-9_.-]{0,62})$"
@@ -56,10 +57,8 @@ def read_text(value: object) -> object:
     """Free text, as it was typed."""
     if value is None:
         return ""
-    if isinstance(value, bool):
+    if isinstance(value, bool | int | float):
         return str(value).lower()
-    if isinstance(value, int | float):
-        return str(value)
     if isinstance(value, str) and not value.isprintable():
         for at, character in enumerate(value):
             if character == "\0" or "\ud800" <= character <= "\udfff":
@@ -102,10 +101,8 @@ def read_host_name(value: object) -> object:
             f"'{shown}' is no IPv4 address; its numbers go from 0 to 255, without zeros in front"
         )
     if ":" in word:
-        try:
+        with suppress(AddressValueError):
             return str(IPv6Address(word)) and word
-        except AddressValueError:
-            pass
     for at, character in enumerate(word):
         if unicodedata.category(character)[0] not in ("L", "N", "M") and (character not in "._-" or not at):
             where = "begins with" if not at else "has"
@@ -170,3 +167,7 @@ def parse_subnet(value: object) -> IPv4Network:
     if "/" not in text or subnet.prefixlen > 29 or subnet.prefixlen < 8:
         raise ValueError(f"'{text}' leaves no room for containers: take a prefix from /8 to /29")
     return subnet
+
+
+Net = Annotated[IPv4Network, BeforeValidator(parse_subnet)]
+Mtu = Annotated[Number, Field(ge=1280, le=65535)]

@@ -24,15 +24,6 @@ MOST = 10_000
 SSH_PORT = 22
 
 
-def parse_mtu(value: int) -> int:
-    """An underlay's MTU in bytes. Raises `UsageError`."""
-    if not 1280 <= value <= 65535:
-        raise UsageError(
-            f"--mtu: {value} is not an MTU", hint="take the underlay's, from 1280 to 65535 bytes"
-        )
-    return value
-
-
 def refuse_twins(hosts: Iterable[Host]) -> None:
     """Raises `UsageError` if two hosts are the same machine, or would get containers of one name.
 

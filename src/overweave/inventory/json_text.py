@@ -7,10 +7,9 @@ import re
 from collections import Counter
 from typing import Any
 
-from overweave.core.errors import InventoryError
-from overweave.core.printable import one_line
+from overweave.core.errors import BadInventory
 
-from .plain import Plain, too_deep
+from .plain import Plain, given_twice, too_deep
 
 NOT_JSON = re.compile(
     r'"(?:[^"\\\n]|\\.)*"'  # a string, which stays as it is
@@ -18,12 +17,8 @@ NOT_JSON = re.compile(
     r"|,(?=\s*[}\]])",
     re.DOTALL,
 )
-
-
 VALUES_LIMIT = 4_000_000
 """The most values in a text: enough for 25 000 hosts with 150 variables each."""
-
-
 BEFORE = re.compile(r"(?:\s++|//[^\n]*+|#[^\n]*+|/\*(?s:.*?)\*/)*")
 """Blanks and comments. Python 3.11.2, which Debian 12 has, mismatches a group with a possessive ``*+``."""
 
@@ -46,7 +41,7 @@ def read_json(text: str) -> Any:
     `Plain`. Raises `NotJson`, and `InventoryError` if a key is given twice."""
     # Strings may contain commas, too, but not that many.
     if text.count(",") > VALUES_LIMIT:
-        raise InventoryError("", f"has more than {VALUES_LIMIT} values, which no inventory has")
+        raise BadInventory(f"has more than {VALUES_LIMIT} values, which no inventory has")
     try:
         return _load_json(text)
     except json.JSONDecodeError:
@@ -83,5 +78,5 @@ def _with_unique_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     mapping = dict(pairs)
     if len(mapping) < len(pairs):
         twice, _ = Counter(key for key, _ in pairs).most_common(1)[0]
-        raise InventoryError("", f"'{one_line(twice, 60)}' is given twice", hint="keep one of them")
+        raise given_twice(twice)
     return mapping

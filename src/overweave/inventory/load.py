@@ -11,7 +11,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from overweave.core.errors import InventoryError
+from overweave.core.errors import BadInventory, InventoryError
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 
@@ -64,7 +64,7 @@ def read_file(path: Path, known: Hosts | None = None) -> Inventory:
             return _inventory(reading, path.parent, known)
         except InventoryError as e:
             if e.where and reading.is_own and (line := line_of(text, e.where)):
-                raise InventoryError("", f"line {line}: {e.message}", hint=e.hint) from e
+                raise BadInventory(f"line {line}: {e.message}", hint=e.hint) from e
             raise
 
 
@@ -74,10 +74,6 @@ def load_fleet(path: Path) -> Fleet:
     inventory = read_file(path)
     with _errors_from(str(path)):
         return inventory.choose(())
-
-
-def load_beside(path: Path, hosts: Hosts) -> Fleet:
-    return read_file(path, hosts).choose(())
 
 
 def of_hosts(hosts: Hosts) -> Fleet:
@@ -123,7 +119,7 @@ def _errors_from(source: str) -> Iterator[None]:
     try:
         yield
     except InventoryError as e:
-        raise InventoryError("", f"{source}: {e.message}", hint=e.hint) from e
+        raise BadInventory(f"{source}: {e.message}", hint=e.hint) from e
     finally:
         if collects:
             gc.enable()

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import AddressValueError, IPv4Address, IPv4Network
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
-from pydantic import BaseModel, BeforeValidator, Field
+from pydantic import BeforeValidator, Field
 
 from overweave.core.declared_networks import (
     BRIDGE,
@@ -24,7 +24,7 @@ from overweave.core.model import ENCRYPTED, MTU_OPTION, Fleet
 from overweave.core.printable import one_line
 
 from . import address_ranges
-from .fields import Choice, Flag, HostName, Model, Name, Number, Text, parse_subnet, read_word
+from .fields import Choice, Flag, HostName, Model, Mtu, Name, Net, Number, Text, read_word
 
 INTERFACE = r"^[A-Za-z0-9][A-Za-z0-9_-]{0,14}$"
 MODES = {MACVLAN: ("bridge", "private", "vepa", "passthru"), IPVLAN: ("l2", "l3", "l3s")}
@@ -55,14 +55,13 @@ def parse_address(value: object) -> IPv4Address:
         raise ValueError(f"'{one_line(str(value), 60)}' is not an IPv4 address") from None
 
 
-_Net = Annotated[IPv4Network, BeforeValidator(parse_subnet)]
 _Range = Annotated[IPv4Network, BeforeValidator(parse_range)]
 _Address = Annotated[IPv4Address, BeforeValidator(parse_address)]
 _Interface = Annotated[str, Field(pattern=INTERFACE), BeforeValidator(read_word)]
 
 
 class GivenSubnet(Model):
-    subnet: _Net
+    subnet: Net
     gateway: _Address | None = None
     range: _Range | None = None
     slots: Annotated[Number, Field(ge=1, le=4096)] | None = None
@@ -82,7 +81,7 @@ def _as_given_subnet(value: object) -> object:
     return {"subnet": value} if isinstance(value, str) else value
 
 
-_GivenSubnet = GivenSubnet | _Net
+_GivenSubnet = GivenSubnet | Net
 """For the schema that editors use."""
 
 
@@ -92,7 +91,7 @@ class GivenNetwork(Model):
     subnets: list[
         Annotated[GivenSubnet, BeforeValidator(_as_given_subnet, json_schema_input_type=_GivenSubnet)]
     ] = []
-    mtu: Annotated[Number, Field(ge=1280, le=65535)] | None = None
+    mtu: Mtu | None = None
     internal: Flag = False
     attachable: Flag = True
     encrypted: Flag = False
@@ -104,10 +103,6 @@ class GivenNetwork(Model):
     mode: Annotated[str, Choice] | None = None
     shim: Flag = False
     containers: list[GivenContainer] = []
-
-
-SECTIONS: Mapping[str, type[BaseModel]] = {"subnets": GivenSubnet, "containers": GivenContainer}
-"""The models of a network's lists, to suggest a key for an unknown one."""
 
 
 def wanted_networks(given_networks: Mapping[str, GivenNetwork], fleet: Fleet) -> tuple[WantedNetwork, ...]:
@@ -145,22 +140,15 @@ def _wanted_network(name: str, network: GivenNetwork, fleet: Fleet) -> WantedNet
         _cut_subnet(f"{at}.subnets.{number}", subnet, network, hosts)
         for number, subnet in enumerate(network.subnets)
     )
-    return WantedNetwork(
-        name=name,
-        driver=network.driver,
-        hosts=hosts,
-        subnets=subnets,
-        mtu=network.mtu,
-        internal=network.internal,
-        attachable=network.attachable,
-        encrypted=network.encrypted,
-        labels=network.labels,
-        options=network.options,
-        parents=parents,
-        mode=network.mode or "",
-        shim=network.shim,
-        containers=tuple(_wanted_containers(f"{at}.containers", network, hosts, subnets)),
-    )
+    values: dict[str, Any] = {
+        **{key: value for key, value in network if key not in ("parent", "vlan")},
+        "hosts": hosts,
+        "subnets": subnets,
+        "parents": parents,
+        "mode": network.mode or "",
+        "containers": tuple(_wanted_containers(f"{at}.containers", network, hosts, subnets)),
+    }
+    return WantedNetwork(name, **values)
 
 
 def only_in_swarm(path: str) -> InventoryError:

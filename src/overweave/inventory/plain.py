@@ -7,8 +7,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import field
 from typing import Any
 
-from overweave.core.errors import InventoryError
+from overweave.core.errors import BadInventory, InventoryError
 from overweave.core.frozen import frozen
+from overweave.core.printable import one_line
 
 DEPTH_LIMIT = 100
 """The deepest that values may be nested."""
@@ -21,7 +22,11 @@ NUMBER = re.compile(r"([+-]?\d{1,300})(?:\.0*)?")
 
 
 def too_deep() -> InventoryError:
-    return InventoryError("", f"has values in one another more than {DEPTH_LIMIT} levels deep")
+    return BadInventory(f"has values in one another more than {DEPTH_LIMIT} levels deep")
+
+
+def given_twice(key: str, place: str = "") -> InventoryError:
+    return BadInventory(f"{place}'{one_line(key, 60)}' is given twice", hint="keep one of them")
 
 
 class Plain(str):

@@ -13,7 +13,7 @@ import re
 from pathlib import Path
 from typing import Any
 
-from overweave.core.errors import InventoryError, UsageError
+from overweave.core.errors import BadInventory, UsageError
 from overweave.core.printable import one_line
 
 from . import ansible, docker_contexts, ssh_config
@@ -33,9 +33,7 @@ def read_inventory(text: str, path: Path | None = None) -> Reading:
     themselves. Raises `InventoryError`."""
     text = _without_fence(text)
     if not text.strip():
-        raise InventoryError(
-            "", "is empty", hint="an inventory has at least `hosts:`; see inventory/example.yml"
-        )
+        raise BadInventory("is empty", hint="an inventory has at least `hosts:`; see inventory/example.yml")
     broken_json = None
     if may_be_json(text):
         try:
@@ -46,8 +44,7 @@ def read_inventory(text: str, path: Path | None = None) -> Reading:
         value = values_of(compose_yaml(text))
     except NotYaml as e:
         if broken_json and JSON.match(text):
-            raise InventoryError(
-                "",
+            raise BadInventory(
                 f"line {broken_json.line}: not JSON: {broken_json}",
                 hint="correct that line, or the one above",
             ) from e
@@ -70,7 +67,7 @@ def _read_value(value: Any, path: Path | None) -> Reading:
         if ansible.is_source(value):
             return _ask_ansible(path)
     if not isinstance(value, dict):
-        raise InventoryError("", "an inventory is a mapping with the key 'hosts'")
+        raise BadInventory("an inventory is a mapping with the key 'hosts'")
     return Reading(OWN, value)
 
 
@@ -105,8 +102,7 @@ def _read_host_list(text: str) -> Reading | None:
         try:
             for word in expand(words):
                 if len(word.split()) > 1:
-                    raise InventoryError(
-                        "",
+                    raise BadInventory(
                         f"'{one_line(word, 60)}' is neither a host nor a key with its value",
                         hint="write one host in each line, or an inventory with `hosts:`; see "
                         "inventory/example.yml",
@@ -114,9 +110,9 @@ def _read_host_list(text: str) -> Reading | None:
                 parse_address(word)
                 hosts.append(word)
         except UsageError as e:
-            raise InventoryError("", f"line {number}: {e.message}", hint=e.hint) from e
+            raise BadInventory(f"line {number}: {e.message}", hint=e.hint) from e
         except ValueError as e:
-            raise InventoryError("", f"line {number}: {e}") from e
+            raise BadInventory(f"line {number}: {e}") from e
     return Reading("a list of hosts", {"hosts": hosts}) if hosts else None
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import difflib
 import re
-from ipaddress import AddressValueError, IPv4Address, IPv4Network
+from ipaddress import AddressValueError, IPv4Address
 from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, BeforeValidator, Field, ValidationError, WithJsonSchema
@@ -20,19 +20,20 @@ from .fields import (
     Flag,
     HostName,
     Model,
+    Mtu,
     Name,
+    Net,
     Number,
     Text,
     Value,
     Word,
     is_nothing,
-    parse_subnet,
     read_choice,
     read_number,
     read_word,
 )
 from .hosts_option import split_target
-from .networks import INTERFACE, SECTIONS, GivenNetwork
+from .networks import INTERFACE, GivenContainer, GivenNetwork, GivenSubnet
 from .plain import PLAIN_HOST
 
 IMAGE = r"^[a-z0-9][a-zA-Z0-9_./:@-]{0,254}$"
@@ -69,6 +70,10 @@ def parse_every(value: object) -> str:
     return text
 
 
+def _is_port(text: str) -> bool:
+    return bool(re.fullmatch(r"[0-9]{1,5}", text)) and 0 < int(text) < 65536
+
+
 def parse_external(value: object) -> str:
     """``ADDRESS`` or ``ADDRESS:PORT`` where every host reaches the same Consul: its own address, or loopback
     if each host runs an agent. Raises `ValueError`."""
@@ -80,7 +85,7 @@ def parse_external(value: object) -> str:
         raise ValueError(f"'{one_line(text, 100)}' is no IPv4 address, with or without a port") from None
     if ip.is_unspecified:
         raise ValueError(f"'{text}' is no address to connect to: give the Consul's own, or 127.0.0.1")
-    if colon and not (re.fullmatch(r"[0-9]{1,5}", port) and 0 < int(port) < 65536):
+    if colon and not _is_port(port):
         raise ValueError(f"'{one_line(text, 100)}' has no port from 1 to 65535")
     return text
 
@@ -90,9 +95,7 @@ def parse_endpoint(value: object) -> object:
     word = read_word(value)
     if isinstance(word, str):
         host, _, port = word.rpartition(":")
-        if not PLAIN_HOST.fullmatch(host) or not (
-            re.fullmatch(r"[0-9]{1,5}", port) and 0 < int(port) < 65536
-        ):
+        if not PLAIN_HOST.fullmatch(host) or not _is_port(port):
             raise ValueError(f"'{one_line(word, 100)}' is no host and port such as office.example.org:51820")
     return word
 
@@ -178,8 +181,8 @@ class GivenHost(GivenSsh):
 
 class GivenOverlay(Model):
     name: Name = Network.name
-    subnet: Annotated[IPv4Network, BeforeValidator(parse_subnet)] = Network.subnet
-    mtu: Annotated[Number, Field(ge=1280, le=65535)] | None = None
+    subnet: Net = Network.subnet
+    mtu: Mtu | None = None
     options: dict[str, Text] = {}
 
 
@@ -204,14 +207,17 @@ class GivenStore(Model):
 class GivenSwarm(Model):
     managers: Annotated[Number, Field(ge=1, le=7)] | None = None
     port: Annotated[Number, Field(ge=1024, le=49151)] = Swarm.port
-    pool: Annotated[IPv4Network, BeforeValidator(parse_subnet)] | None = None
+    pool: Net | None = None
     autolock: Flag | None = None
 
 
 class GivenTunnel(Model):
     kind: Annotated[Literal["wireguard"], Choice] = "wireguard"
     port: _Port = Tunnel.port
-    subnet: Annotated[IPv4Network, BeforeValidator(parse_subnet)] | None = None
+    subnet: Net | None = None
+
+
+_Underlay = BeforeValidator(parse_underlay, json_schema_input_type=Literal["wireguard"] | GivenTunnel)
 
 
 class GivenArchive(Model):
@@ -235,23 +241,13 @@ class GivenInventory(Model):
     swarm: GivenSwarm = GivenSwarm()
     images: GivenImages = GivenImages()
     networks: dict[Name, GivenNetwork] | None = None
-    underlay: (
-        Annotated[
-            GivenTunnel,
-            BeforeValidator(parse_underlay, json_schema_input_type=Literal["wireguard"] | GivenTunnel),
-        ]
-        | None
-    ) = None
+    underlay: Annotated[GivenTunnel, _Underlay] | None = None
 
 
 def schema() -> dict[str, Any]:
     """The JSON Schema of an inventory, for editors."""
-    generated = GivenInventory.model_json_schema()
-    return (
-        {"$schema": "https://json-schema.org/draft/2020-12/schema"}
-        | generated
-        | {"title": "Overweave inventory"}
-    )
+    draft = {"$schema": "https://json-schema.org/draft/2020-12/schema"}
+    return draft | GivenInventory.model_json_schema() | {"title": "Overweave inventory"}
 
 
 ALLOWED = {
@@ -262,6 +258,20 @@ ALLOWED = {
     INTERFACE: "an interface such as eth1",
 }
 """What the patterns accept, in words."""
+SECTIONS: dict[str, type[BaseModel]] = {
+    "hosts": GivenHost,
+    "ssh": GivenSsh,
+    "network": GivenOverlay,
+    "store": GivenStore,
+    "store.backup": GivenSchedule,
+    "swarm": GivenSwarm,
+    "underlay": GivenTunnel,
+    "images": GivenImages,
+    "images.archives": GivenArchive,
+    "networks": GivenNetwork,
+    "networks.subnets": GivenSubnet,
+    "networks.containers": GivenContainer,
+}
 
 
 def first_error(error: ValidationError, *at: str) -> InventoryError:
@@ -304,24 +314,10 @@ def _hint_for_blank(text: str, model: type[BaseModel]) -> str:
 
 
 def _nearest(key: str, location: tuple[int | str, ...]) -> str:
-    sections: dict[str, type[BaseModel]] = {
-        "hosts": GivenHost,
-        "ssh": GivenSsh,
-        "network": GivenOverlay,
-        "store": GivenStore,
-        "swarm": GivenSwarm,
-        "underlay": GivenTunnel,
-        "images": GivenImages,
-    }
-    model: type[BaseModel] = (
-        GivenInventory if len(location) == 1 else sections.get(str(location[0]), GivenInventory)
-    )
-    if location[:2] == ("images", "archives"):
-        model = GivenArchive
-    if location[:2] == ("store", "backup"):
-        model = GivenSchedule
-    if location[0] == "networks" and len(location) > 1:
-        model = SECTIONS.get(str(location[2]) if len(location) > 3 else "", GivenNetwork)
+    parents = [str(part) for part in location[:-1]]
+    if parents[:1] == ["networks"]:
+        del parents[1:2]  # the network's name
+    model = SECTIONS.get(".".join(parents[:2])) or SECTIONS.get(".".join(parents[:1]), GivenInventory)
     if hint := _hint_for_blank(key, model):
         return hint
     known = list(model.model_fields)

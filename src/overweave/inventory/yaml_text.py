@@ -11,11 +11,11 @@ from typing import Any, NamedTuple
 
 import yaml
 
-from overweave.core.errors import InventoryError
+from overweave.core.errors import BadInventory, InventoryError
 from overweave.core.printable import one_line
 
-from .characters import odd_characters
-from .plain import DEPTH_LIMIT, Plain, too_deep
+from .decode import odd_characters
+from .plain import DEPTH_LIMIT, Plain, given_twice, too_deep
 
 SIZE_LIMIT = 8 << 20
 """The most characters. Ten thousand hosts with all keys have 3 million."""
@@ -37,7 +37,7 @@ class _Nodes(_Loader):  # type: ignore[misc]
         return TAG_OF[kind]
 
 
-class NotYaml(InventoryError):
+class NotYaml(BadInventory):
     """The text breaks YAML's grammar."""
 
 
@@ -45,9 +45,7 @@ def compose_yaml(text: str) -> yaml.Node | None:
     """The nodes of the first document, None for an empty one. Raises `NotYaml`, and `InventoryError` if the
     text is too large."""
     if len(text) > SIZE_LIMIT:
-        raise InventoryError(
-            "", f"is larger than {SIZE_LIMIT >> 20} million characters, which no inventory is"
-        )
+        raise BadInventory(f"is larger than {SIZE_LIMIT >> 20} million characters, which no inventory is")
     if "\t" in text:
         # YAML takes a tab for the beginning of something, even if nothing follows it.
         text = "\n".join(line if line.strip(" \t") else "" for line in text.split("\n"))
@@ -61,7 +59,7 @@ def compose_yaml(text: str) -> yaml.Node | None:
     except RecursionError as e:
         raise too_deep() from e
     except yaml.YAMLError as e:
-        raise NotYaml("", f"not YAML: {str(e).splitlines()[0]}") from e
+        raise NotYaml(f"not YAML: {str(e).splitlines()[0]}") from e
     finally:
         loader.dispose()
     return node
@@ -87,7 +85,7 @@ class _Values:
         if id(node) in self._read:
             known = self._read[id(node)]
             if known is None:
-                raise InventoryError("", f"line {_line(node)}: an alias stands for what it is in")
+                raise BadInventory(f"line {_line(node)}: an alias stands for what it is in")
             self._add(known[1])
             return known[0]
         before = self._count
@@ -106,38 +104,34 @@ class _Values:
         inherited: dict[str, Any] = {}
         for key_node, value_node in node.value:
             if not isinstance(key_node, yaml.ScalarNode) or not key_node.value:
-                raise InventoryError("", f"line {_line(key_node)}: a key must be a plain word")
+                raise BadInventory(f"line {_line(key_node)}: a key must be a plain word")
             key = key_node.value
             if key == "<<" and not key_node.style:
                 for other in value_node.value if isinstance(value_node, yaml.SequenceNode) else [value_node]:
                     inherited = self._common(other, depth) | inherited
                 continue
             if key in mapping:
-                raise InventoryError(
-                    "",
-                    f"line {_line(key_node)}: '{one_line(key, 60)}' is given twice",
-                    hint="keep one of them",
-                )
+                raise given_twice(key, f"line {_line(key_node)}: ")
             mapping[key] = self.of(value_node, depth)
         return inherited | mapping
 
     def _common(self, node: yaml.Node, depth: int) -> dict[str, Any]:
         values = self.of(node, depth)
         if not isinstance(values, dict):
-            raise InventoryError("", f"line {_line(node)}: `<<` takes a mapping, as in `<<: *common`")
+            raise BadInventory(f"line {_line(node)}: `<<` takes a mapping, as in `<<: *common`")
         return values
 
     def _add(self, count: int) -> None:
         self._count += count
         if self._count > VALUES_LIMIT:
-            raise InventoryError("", f"has more than {VALUES_LIMIT} values, which no inventory has")
+            raise BadInventory(f"has more than {VALUES_LIMIT} values, which no inventory has")
 
 
 def _scalar(node: yaml.ScalarNode) -> str | None:
     text: str = node.value
     if node.tag == f"{TAGS}str":
         return text if node.style else (Plain(text) if text else None)
-    if node.tag.startswith(TAGS) and node.tag[len(TAGS) :] in ("int", "float", "bool", "null"):
+    if node.tag in (*NUMBERS_AND_FLAGS, f"{TAGS}null"):
         return Plain(text)
     raise _unknown_tag(node)
 
@@ -179,19 +173,13 @@ class Lines(NamedTuple):
 def lines_of(text: str, name: str) -> Lines | None:
     """The lines of a host in a valid inventory. None if the inventory does not name the host, defines it by
     an alias, or is another tool's."""
-    at: yaml.Node | None
     try:
-        at = node = compose_yaml(text)
+        hosts = _entry(compose_yaml(text), "hosts")
     except InventoryError:
         return None
-    for key in ("hosts", name):
-        pairs = node.value if isinstance(node, yaml.MappingNode) else []
-        pair = next(((k, v) for k, v in pairs if isinstance(k, yaml.ScalarNode) and k.value == key), None)
-        if pair is None:
-            return None
-        at, node = pair
-    assert at is not None
-    assert node is not None
+    if not hosts or not (host := _entry(hosts[1], name)):
+        return None
+    at, node = host
     first, end = at.start_mark.line, node.end_mark
     if node.start_mark.index < at.start_mark.index:
         return None
@@ -206,6 +194,11 @@ def lines_of(text: str, name: str) -> Lines | None:
     return Lines(first + 1, last + 1, shared=bool(before.strip() or after.strip(" \t,")))
 
 
+def _entry(node: yaml.Node | None, key: str) -> tuple[yaml.Node, yaml.Node] | None:
+    pairs = node.value if isinstance(node, yaml.MappingNode) else []
+    return next(((k, v) for k, v in pairs if isinstance(k, yaml.ScalarNode) and k.value == key), None)
+
+
 def _not_yaml(text: str, error: yaml.MarkedYAMLError) -> NotYaml:
     mark = error.problem_mark or error.context_mark
     at = mark.line if mark else 0
@@ -218,11 +211,10 @@ def _not_yaml(text: str, error: yaml.MarkedYAMLError) -> NotYaml:
             if name.startswith("a tab ") and column >= len(indent):
                 continue
             return NotYaml(
-                "",
                 f"line {number + 1}, character {column + 1}: {name}, which YAML does not take there",
                 hint="type a plain one" if column >= len(indent) else "indent with blanks",
             )
-    return NotYaml("", f"line {at + 1}: not YAML: {error.problem}")
+    return NotYaml(f"line {at + 1}: not YAML: {error.problem}")
 
 
 def _line(node: yaml.Node) -> int:
@@ -231,7 +223,7 @@ def _line(node: yaml.Node) -> int:
 
 def _unknown_tag(node: yaml.Node) -> InventoryError:
     tag = node.tag.replace(TAGS, "!!")
-    return InventoryError("", f"line {_line(node)}: {one_line(tag, 60)} means nothing here", hint="remove it")
+    return BadInventory(f"line {_line(node)}: {one_line(tag, 60)} means nothing here", hint="remove it")
 
 
 def typed_text(value: str) -> str:

@@ -11,11 +11,14 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from overweave.core.model import Fleet, Host
+from overweave.core.model import Access, Fleet, Host
 from overweave.core.printable import one_line
 from overweave.core.wording import counted
 from overweave.inventory.load import Inventory
 
+ACCESS = ("user", "port", "key", "known_hosts", "jump", "proxy_command")
+COLUMNS: tuple[str, ...] = ("address", "user", "port", "jump", "proxy_command", "key", "known_hosts")
+COLUMNS += ("advertise", "zone", "store", "manager", "endpoint")
 MOST = 500
 """The most hosts in the table. Nobody reads more, and a thousand take a second."""
 
@@ -46,11 +49,10 @@ def _sections(read: Inventory, fleet: Fleet) -> Iterator[RenderableType]:
     hosts: Mapping[str, Mapping[str, Any]] = data["hosts"]
     if read.format:
         yield Text(f"read as {read.format}: {counted(len(fleet.hosts), 'host')}", style="dim")
-    common = _common_values(list(hosts.values()))
+    common = common_values(list(hosts.values()))
     if common:
         yield Text.assemble(("all hosts: ", "bold"), _plain_text(common))
-    every_key = _host_values(fleet.hosts[0], read)
-    keys = [key for key in every_key if key not in common and any(key in host for host in hosts.values())]
+    keys = [key for key in COLUMNS if key not in common and any(key in host for host in hosts.values())]
     table = Table(box=None, pad_edge=False, header_style="bold")
     for title in ("host", *keys):
         table.add_column(title, overflow="fold")
@@ -68,8 +70,8 @@ def _sections(read: Inventory, fleet: Fleet) -> Iterator[RenderableType]:
         yield Text(f"left out: {one_line(error.message)}", style="yellow")
 
 
-def _common_values(hosts: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """What all hosts have in common. As columns of the table, it would leave no room for the rest."""
+def common_values(hosts: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    """What all of several hosts have in common. It is shown once, which leaves room for the rest."""
     first, *others = hosts
     return {
         key: value
@@ -78,28 +80,28 @@ def _common_values(hosts: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     }
 
 
+def access_values(access: Access) -> dict[str, Any]:
+    """The keys of an inventory that say how ssh logs in. A file is one path, or a list."""
+    values = {key: getattr(access, key) for key in ACCESS}
+    for key, more in (("key", access.more_keys), ("known_hosts", access.more_known_hosts)):
+        if more:
+            values[key] = [values[key], *more]
+    return {key: value for key, value in values.items() if value is not None}
+
+
 def _host_data(host: Host, read: Inventory) -> dict[str, Any]:
-    return {key: value for key, value in _host_values(host, read).items() if value}
-
-
-def _host_values(host: Host, read: Inventory) -> dict[str, Any]:
-    access = host.access
     described = read.given.hosts.get(host.name) if read.given else None
     named_alone = read.given and host.name in read.given.hosts and not (described and described.address)
-    return {
-        "address": None if named_alone else access.address,
-        **{key: getattr(access, key) for key in ("user", "port", "jump", "proxy_command")},
-        "key": _paths(access.key, access.more_keys),
-        "known_hosts": _paths(access.known_hosts, access.more_known_hosts),
-        **{key: getattr(host, key) for key in ("advertise", "zone", "store", "manager", "endpoint")},
-    }
+    values = (
+        vars(host) | access_values(host.access) | {"address": None if named_alone else host.access.address}
+    )
+    return {key: _without_paths(values[key]) for key in COLUMNS if values.get(key)}
 
 
-def _paths(first: Path | None, others: tuple[Path, ...]) -> str | list[str] | None:
-    """Like in an inventory: one path, or a list."""
-    if others:
-        return [str(first), *map(str, others)]
-    return str(first) if first else None
+def _without_paths(value: object) -> object:
+    if isinstance(value, list):
+        return [*map(str, value)]
+    return str(value) if isinstance(value, Path) else value
 
 
 def _plain_text(value: object) -> str:

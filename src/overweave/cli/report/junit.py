@@ -12,12 +12,12 @@ from itertools import permutations
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from overweave.core.printable import NOTICE, one_line
-from overweave.overlay.proof.matrix import UNDERLAY, Matrix, Pair, Verdict
+from overweave.overlay.proof.matrix import UNDERLAY, Matrix, Verdict
 from overweave.remote.audit import stamp
 
 from .numbers import finite
 
-NOT_MEASURED = "not measured"
+NOT_MEASURED, FAILED = "not measured", "failed"
 LEFT_OUT = "left out on purpose: the fleet is large, or it was not asked for"
 NO_PYTHON = "could not be made: a host has no Python"
 
@@ -28,45 +28,49 @@ def junit(result: Matrix, at: datetime) -> str:
     for check in result.checks:
         suite = _suite(root, result, "overlay", check, at)
         for source, target in _all_pairs(result):
-            pair = result.pair(source, target)
-            _overlay_case(suite, pair, source, target, check, without_perl=check in result.impossible)
+            pair, name = result.pair(source, target), f"{source} -> {target}"
+            verdict = pair.checks.get(check) if pair else None
+            if pair and check not in pair.wanted:
+                why = NO_PYTHON if check in result.impossible else LEFT_OUT
+                SubElement(_case(suite, name, verdict), "skipped", message=why)
+            else:
+                _case(suite, name, verdict, _failure(verdict))
     for check in UNDERLAY:
         measured = [pair for pair in result.pairs if check in pair.underlay]
         if measured:
             suite = _suite(root, result, "underlay", check, at)
             for pair in measured:
-                case = _case(suite, f"{pair.source} -> {pair.target}", pair.underlay[check])
-                _judge(case, pair.underlay[check])
-    if result.isolation:
-        suite = _suite(root, result, "isolation", "isolation", at)
-        for tried in result.isolation:
-            case = _case(suite, f"{tried.source} -> {tried.target}")
-            if tried.reached:
-                _fail(case, tried.reached)
-    if result.traffic:
-        suite = _suite(root, result, "clear", "clear", at)
-        for host, sent in result.traffic.items():
-            case = _case(suite, host)
-            if sent.wrong:
-                _fail(case, sent.wrong)
+                verdict = pair.underlay[check]
+                _case(suite, f"{pair.source} -> {pair.target}", verdict, _failure(verdict))
+    failures = {
+        "isolation": [(f"{tried.source} -> {tried.target}", tried.reached) for tried in result.isolation],
+        "clear": [(host, sent.wrong) for host, sent in result.traffic.items()],
+    }
+    for check, cases in failures.items():
+        if cases:
+            suite = _suite(root, result, check, check, at)
+            for name, failure in cases:
+                _case(suite, name, failure=failure)
     return _document(root)
 
 
 def not_run(network: str, at: datetime, reason: str, message: str, *, skipped: bool) -> str:
     """The file of a run without a proof: one test, which has failed unless it was ``skipped``."""
     root = Element("testsuites", name=f"overweave: {one_line(network)}", time="0.000")
-    case = _case(_suite(root, Matrix(network, (), (), {}), "proof", "proof", at), reason)
+    suite = _suite(root, Matrix(network, (), (), {}), "proof", "proof", at)
     if skipped:
-        SubElement(case, "skipped", message=one_line(message))
+        SubElement(_case(suite, reason), "skipped", message=one_line(message))
     else:
-        _fail(case, message)
+        _case(suite, reason, failure=message or FAILED)
     return _document(root)
 
 
 def _document(root: Element) -> str:
-    _count(root, root.iter("testcase"))
+    for element in (root, *root):
+        for attribute, tag in (("tests", "testcase"), ("failures", "failure")):
+            element.set(attribute, str(len(list(element.iter(tag)))))
+        element.set("errors", "0")
     for suite in root:
-        _count(suite, suite.iter("testcase"))
         suite.set("skipped", str(len(list(suite.iter("skipped")))))
     indent(root)
     return f'<?xml version="1.0" encoding="UTF-8"?>\n{tostring(root, encoding="unicode")}\n'
@@ -75,17 +79,6 @@ def _document(root: Element) -> str:
 def _all_pairs(result: Matrix) -> Iterable[tuple[str, str]]:
     """All pairs that there should be, and any others that were measured."""
     return dict.fromkeys([*permutations(result.hosts, 2), *((p.source, p.target) for p in result.pairs)])
-
-
-def _overlay_case(
-    suite: Element, pair: Pair | None, source: str, target: str, check: str, *, without_perl: bool
-) -> None:
-    verdict = pair.checks.get(check) if pair else None
-    case = _case(suite, f"{source} -> {target}", verdict)
-    if pair and check not in pair.wanted:
-        SubElement(case, "skipped", message=NO_PYTHON if without_perl else LEFT_OUT)
-    else:
-        _judge(case, verdict)
 
 
 def _suite(root: Element, result: Matrix, plane: str, check: str, at: datetime) -> Element:
@@ -116,32 +109,18 @@ def _properties(result: Matrix, plane: str, check: str) -> Mapping[str, str]:
     return properties
 
 
-def _case(suite: Element, name: str, verdict: Verdict | None = None) -> Element:
+def _case(suite: Element, name: str, verdict: Verdict | None = None, failure: str = "") -> Element:
     trip = finite(verdict.milliseconds) if verdict else None
-    return SubElement(
-        suite,
-        "testcase",
-        name=one_line(name, 2 * NOTICE),
-        classname=suite.attrib["package"],
-        time=f"{(trip or 0) / 1000:.6f}",
-    )
+    name, package = one_line(name, 2 * NOTICE), suite.attrib["package"]
+    case = SubElement(suite, "testcase", name=name, classname=package, time=f"{(trip or 0) / 1000:.6f}")
+    if failure:
+        message = one_line(failure) or FAILED
+        element = SubElement(case, "failure", message=message, type=package.rpartition(".")[2])
+        element.text = f"{name}: {message}"
+    return case
 
 
-def _judge(case: Element, verdict: Verdict | None) -> None:
+def _failure(verdict: Verdict | None) -> str:
     if verdict is None:
-        _fail(case, NOT_MEASURED)
-    elif not verdict.ok:
-        _fail(case, verdict.detail)
-
-
-def _fail(case: Element, what: str) -> None:
-    message = one_line(what) or "failed"
-    failure = SubElement(case, "failure", message=message, type=case.attrib["classname"].rpartition(".")[2])
-    failure.text = f"{case.attrib['name']}: {message}"
-
-
-def _count(element: Element, cases: Iterable[Element]) -> None:
-    listed = list(cases)
-    element.set("tests", str(len(listed)))
-    element.set("failures", str(sum(case.find("failure") is not None for case in listed)))
-    element.set("errors", "0")
+        return NOT_MEASURED
+    return "" if verdict.ok else verdict.detail or FAILED

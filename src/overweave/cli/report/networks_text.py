@@ -14,8 +14,8 @@ from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
 from overweave.networks.model import Overview, Presence, Row
 
-from .networks_tree import host
-from .nodeset import nodeset
+from .networks_tree import Drawing
+from .summed_up import nodeset
 from .terminal import hung, plain_table
 
 MOST = 10
@@ -42,7 +42,7 @@ class Report:
     def _parts(self, safe: Callable[[str], str]) -> Iterator[RenderableType]:
         result = self.result
         if self.tree:
-            yield from (host(tree, result.names, safe) for tree in result.trees or ())
+            yield from (Drawing(tree, result.names, safe).tree() for tree in result.trees or ())
         elif result.rows:
             yield _networks_table(result, safe)
         else:

@@ -16,13 +16,9 @@ ID = 12
 Safe = Callable[[str], str]
 
 
-def host(tree: HostTree, names: Mapping[str, str], safe: Safe) -> Tree:
-    """``names`` are the hosts' names by their addresses. ``safe`` replaces characters that the terminal
-    lacks."""
-    return _Drawing(tree, names, safe).tree()
+class Drawing:
+    """``names`` are the hosts' names by their addresses. ``safe`` replaces what the terminal lacks."""
 
-
-class _Drawing:
     def __init__(self, tree: HostTree, names: Mapping[str, str], safe: Safe) -> None:
         self._host, self._names, self._safe = tree, names, safe
         self._drawn: set[str] = set()

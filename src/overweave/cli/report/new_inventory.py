@@ -9,18 +9,20 @@ from __future__ import annotations
 import json
 import re
 import textwrap
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import fields, replace
 from ipaddress import IPv4Network
 from pathlib import Path
 
 from overweave.backends.choice import Abilities, Ability, abilities
 from overweave.core.errors import Refused
-from overweave.core.model import IMAGES, PORTS, Access, Fleet, Host, Images, Network, Schedule, Store, Swarm
+from overweave.core.model import IMAGES, PORTS, Fleet, Host, Images, Network, Schedule, Store, Swarm
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import Advertise, underlay_addresses
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
+
+from .given_inventory import access_values, common_values
 
 COLUMN = 30
 """The column where remarks begin, as in the example."""
@@ -30,9 +32,6 @@ HEAD = """\
 # the defaults on these hosts. inventory/example.yml has all keys.
 # Use it with `fab deploy-overlay --inventory FILE`, or set OVERWEAVE_INVENTORY.
 """
-ACCESS = ("user", "port", "key", "known_hosts", "jump", "proxy_command")
-MORE = {"key": "more_keys", "known_hosts": "more_known_hosts"}
-"""The attributes of an `Access` with the values after the first."""
 WORDS = re.compile(
     r"\d+(\.\d+){3}|"
     r"[A-Za-z][A-Za-z0-9_.-]*|/[A-Za-z0-9_./-]*|[a-z0-9][\w.-]*(/[\w.-]+)+(:[\w.-]+)?|[a-z]+:[\w.-]+"
@@ -49,7 +48,7 @@ def inventory(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> str:
 
 def _inventory_lines(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> Iterator[str]:
     backends = abilities(wanted, facts.hosts)
-    common = _common_access([host.access for host in wanted.hosts])
+    common = common_values([access_values(host.access) for host in wanted.hosts])
     if common:
         yield "\nssh:"
         for name, value in common.items():
@@ -58,10 +57,9 @@ def _inventory_lines(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> Itera
     # A tunnel has addresses of its own, and the inventory names those below it.
     chosen, refused = underlay_addresses(facts.with_fleet(replace(wanted, tunnel=resolved.tunnel)))
     doubts = {refusal.host: refusal for refusal in refused}
-    own = [name for name in ACCESS if name not in common]
     for host, ability in zip(wanted.hosts, backends.hosts, strict=True):
         advertise = chosen.get(host.name, doubts.get(host.name))
-        yield from _host_section(host, ability, facts, own, advertise, resolved)
+        yield from _host_section(host, ability, facts, common, advertise, resolved)
     yield ""
     yield _noted(f"backend: {wanted.backend}", _backend(wanted, backends))
     yield "\nnetwork:"
@@ -75,32 +73,18 @@ def _inventory_lines(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> Itera
         yield from (f"#   {line}" for line in others)
 
 
-def _common_access(all_: list[Access]) -> dict[str, object]:
-    shared = {}
-    for name in ACCESS:
-        first, *others = (_reached_by(access, name) for access in all_)
-        if others and first is not None and all(other == first for other in others):
-            shared[name] = first
-    return shared
-
-
-def _reached_by(access: Access, key: str) -> object:
-    first, more = getattr(access, key), getattr(access, MORE[key]) if key in MORE else ()
-    return [first, *more] if more else first
-
-
 def _host_section(
     host: Host,
     ability: Ability,
     facts: FleetFacts,
-    own: list[str],
+    common: Container[str],
     advertise: Advertise | Refused | None,
     resolved: Fleet,
 ) -> Iterator[str]:
     yield _noted(f"  {_yaml_value(host.name)}:", _engine(ability, facts))
     yield _noted(f"    address: {_yaml_value(host.access.address)}", "how ssh reaches it")
-    for key in own:
-        if (value := _reached_by(host.access, key)) is not None:
+    for key, value in access_values(host.access).items():
+        if key not in common:
             yield f"    {key}: {_yaml_value(value)}"
     yield from _advertise(host, advertise, facts.hosts[host.name].reached_at)
     roles, in_swarm = resolved.host(host.name), bool(resolved.managers)

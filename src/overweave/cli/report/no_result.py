@@ -63,16 +63,6 @@ def as_data(result: NoResult) -> dict[str, Any]:
     return report("no-result", **verdicts, **why)
 
 
-def _metrics(result: NoResult) -> str:
-    return prometheus.prometheus(result.proof, result.at, reason=result.reason, message=result.message)
-
-
-def _tests(result: NoResult) -> str:
-    return junit.not_run(
-        result.network, result.at, result.reason, result.message, skipped=not result.exit_code
-    )
-
-
 def _page(result: NoResult) -> str:
     return fill(
         page_file("no-result.html.j2"),
@@ -93,8 +83,8 @@ def _about(result: NoResult) -> str:
 
 
 FORMATS: Mapping[str, Callable[[NoResult], str]] = {
-    "prometheus": _metrics,
-    "junit": _tests,
+    "prometheus": lambda it: prometheus.prometheus(it.proof, it.at, reason=it.reason, message=it.message),
+    "junit": lambda it: junit.not_run(it.network, it.at, it.reason, it.message, skipped=not it.exit_code),
     "html": _page,
     "svg": _picture,
     "timeline": _picture,

@@ -12,7 +12,7 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from overweave.backends.choice import Abilities
-from overweave.cli.loudness import LOUDNESS, Loudness
+from overweave.cli.options import LOUDNESS, Loudness
 from overweave.core.findings import Finding, Preflight, Severity
 from overweave.core.grouping import grouped
 from overweave.core.model import CONSUL, ETCD, SWARM
@@ -162,33 +162,24 @@ def findings(all_findings: Iterable[Finding]) -> list[RenderableType]:
     return [*_each_with_remedy(shown), *(rest if left else ())]
 
 
-def _each_with_remedy(groups: Iterable[Sequence[Finding]]) -> list[RenderableType]:
-    parts: list[RenderableType] = []
+def _each_with_remedy(groups: Iterable[Sequence[Finding]]) -> Iterator[RenderableType]:
     for finding, *others in groups:
-        style = STYLES[finding.severity]
-        where = f"{_where([finding, *others])}: "
-        text = Text.assemble(
-            (f"{finding.severity.upper():<8}", style), (where, "bold"), shortened(finding.seen)
-        )
-        parts.append(Hanging(text, 12))
-        parts += [
-            Hanging(Text(f"        {label} {line}", style="dim"), 13)
-            for label, line in (("why:", finding.matters), ("fix:", finding.fix))
-            if line
-        ]
-        parts += _effects([effect for one in (finding, *others) for effect in one.effects])
-    return parts
+        severity = f"{finding.severity.upper():<8}", STYLES[finding.severity]
+        where = f"{_where([finding, *others])}: ", "bold"
+        yield Hanging(Text.assemble(severity, where, shortened(finding.seen)), 12)
+        for label, line in (("why:", finding.matters), ("fix:", finding.fix)):
+            if line:
+                yield Hanging(Text(f"        {label} {line}", style="dim"), 13)
+        yield from _effects([effect for one in (finding, *others) for effect in one.effects])
 
 
-def _effects(effects: Sequence[Finding]) -> list[RenderableType]:
+def _effects(effects: Sequence[Finding]) -> Iterator[RenderableType]:
     groups = _alike(effects)
     lines = [f"{_where(group)}: {shortened(group[0].seen)}" for group in groups[:MOST_EFFECTS]]
     if left := sum(map(len, groups[MOST_EFFECTS:])):
         lines.append(f"… and {left} more; all are in --json")
-    return [
-        Hanging(Text(f"        {'    ' if number else 'so: '} {line}", style="dim"), 15)
-        for number, line in enumerate(lines)
-    ]
+    for number, line in enumerate(lines):
+        yield Hanging(Text(f"        {'    ' if number else 'so: '} {line}", style="dim"), 15)
 
 
 def _where(group: Sequence[Finding]) -> str:

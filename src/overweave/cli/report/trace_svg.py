@@ -206,12 +206,8 @@ def _fitting(hop: Hop) -> str:
 
 def _tooltip(hop: Hop) -> str:
     """The text that appears when the pointer is over a node."""
-    lines = [
-        f"{hop.kind.label} {hop.name}",
-        hop.what,
-        "   ".join(hop.shows).replace("->", "→"),
-        seen_words(hop),
-    ]
+    shows = "   ".join(hop.shows).replace("->", "→")
+    lines = [f"{hop.kind.label} {hop.name}", hop.what, shows, seen_words(hop)]
     lines += [f"BROKEN: {problem.seen}. {problem.fix}" for problem in hop.problems]
     return "\n".join(one_line(line, 400) for line in lines if line)
 

@@ -165,18 +165,18 @@ def echo_words(echo: Echo | None) -> str:
         return "not sent"
     if echo.problem:
         return f"not sent: {echo.problem}"
+
+    def why(errno: object) -> str:
+        unsent = [f"could not be sent ({errno})"] if errno else []
+        return "".join(f"; {line}" for line in (*unsent, *echo.refusals))
+
     if not echo.answered:
-        why = [f"could not be sent ({echo.small.errno})"] if echo.small.errno else []
-        return f"DEAD: none of {echo.small.sent} answered" + "".join(
-            f"; {line}" for line in (*why, *echo.refusals)
-        )
+        return f"DEAD: none of {echo.small.sent} answered{why(echo.small.errno)}"
     trip = f", {echo.small.milliseconds:.2f} ms" if echo.small.milliseconds is not None else ""
     small = f"{echo.small.answered} of {echo.small.sent} answered{trip}"
     if echo.whole:
         return f"ok, {small}; {echo.size} bytes with DF: ok"
-    why = [f"could not be sent ({echo.full.errno})"] if echo.full.errno else []
-    refused = "".join(f"; {line}" for line in (*why, *echo.refusals))
-    return f"{small}; {echo.size} bytes with DF: LOST{refused}"
+    return f"{small}; {echo.size} bytes with DF: LOST{why(echo.full.errno)}"
 
 
 def seen_words(hop: Hop) -> str:

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.cli.report.nodeset import nodeset
+from overweave.cli.report.summed_up import nodeset
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextvars
 import io
 
-from overweave.cli.loudness import LOUDNESS, Loudness
+from overweave.cli.options import LOUDNESS, Loudness
 from overweave.cli.report import terminal, text
 from overweave.remote.steps import Plan, RestartEngine, Stage, WriteFile
 

@@ -64,6 +64,13 @@ def read_backup(path: Path) -> Backup:
         raise UsageError(f"{path}: {e.message}", hint=e.hint or "name a file from `fab store-backup`") from e
 
 
+def keep_backup(backup: Backup, before: str = "restore") -> Path:
+    """Write a backup to its `automatic_backup_path`, and return that."""
+    path = automatic_backup_path(backup.about.made, before=before)
+    write_backup(path, backup)
+    return path
+
+
 def automatic_backup_path(
     now: datetime, environment: Mapping[str, str] = os.environ, *, before: str = "restore"
 ) -> Path:
