@@ -100,8 +100,7 @@ def read(hosts: Sequence[str], file: str | None = None, *, may_be_lab: bool = Tr
 
 
 def batch(text: str) -> Batch:
-    """The value of ``--batch``: ``3`` hosts at once, ``25%`` of the fleet, or "" for all at once. Raises
-    `UsageError`."""
+    """``3`` hosts at once, ``25%`` of the fleet, or "" for all. Raises `UsageError`."""
     number, percent = text.removesuffix("%"), text.endswith("%")
     if not text:
         return ALL_AT_ONCE

@@ -12,8 +12,7 @@ OF_SSH = ("-H", "-i", "-S")
 
 
 def help_topic(words: Sequence[str], tasks: Collection[str]) -> str | None:
-    """The task in ``help TASK`` or ``TASK --help``: "" for all tasks, None if the user did not ask for
-    help."""
+    """The task in ``help TASK`` or ``TASK --help``: "" for all tasks, None if no help is wanted."""
     if words and words[0] == "help" and "help" not in tasks:
         return words[1] if len(words) > 1 else ""
     if any(word in HELP for word in words):
@@ -22,8 +21,7 @@ def help_topic(words: Sequence[str], tasks: Collection[str]) -> str | None:
 
 
 def usual(words: Sequence[str], tasks: Collection[str]) -> list[str]:
-    """Lets ``--json`` without a file mean standard output, ``-q`` come before the task, and ``-H``
-    anywhere."""
+    """Lets ``--json`` without a file mean stdout, ``-q`` come before the task, and ``-H`` anywhere."""
     first = next((at for at, word in enumerate(words) if word in tasks), 0)
     early = [word for word in words[:first] if word in OUTPUT]
     late = [word for word in words[:first] if word not in OUTPUT]

@@ -36,12 +36,10 @@ def words(task: ParserContext) -> tuple[str, ...]:
 
 
 def arguments(task: ParserContext) -> Rows:
-    """A task's positional arguments with their help."""
     return [(arg.names[0].upper(), arg.help or "") for arg in task.positional_args]
 
 
 def options(task: ParserContext) -> Rows:
-    """A task's options by name, with their help."""
     named: list[Argument] = [arg for arg in task.args.values() if not arg.positional]
     return sorted((f"--{arg.names[0]}{KINDS.get(arg.kind, '=STRING')}", arg.help or "") for arg in named)
 

@@ -242,6 +242,5 @@ def fault(
         raise UsageError("choose a fault", hint="`fab --help lab.fault` lists them")
     terminal.console().print(f"{host}: {', '.join(done)}")
     if undo := "--power-on" if power_off else "--clear" if drop or cut or slow or mtu else "":
-        terminal.console().print(
-            f"undo: fab lab.fault {host} {undo}{'' if lab.name == 'lab' else f' --name {lab.name}'}"
-        )
+        named = "" if lab.name == "lab" else f" --name {lab.name}"
+        terminal.console().print(f"undo: fab lab.fault {host} {undo}{named}")

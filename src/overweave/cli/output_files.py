@@ -90,8 +90,7 @@ class Reports:
             write(option, target, writers[option]())
 
     def show_no_proof(self, note: str, report_data: Mapping[str, Any]) -> None:
-        """Report that the run made no proof: ``report_data`` goes into the JSON, and the ``note`` into the
-        other files."""
+        """``report_data`` goes into the JSON, and the ``note`` into the other files."""
         if not self.on_stdout:
             terminal.console().print(Text(note))
         if pending := PENDING.get():
@@ -128,7 +127,6 @@ def as_json(report_data: Mapping[str, Any]) -> str:
 
 
 def write_json(report_data: Mapping[str, Any], target: str | None) -> None:
-    """Write the file of ``--json``, if there is one."""
     if target:
         write("json", target, as_json(report_data))
 
@@ -158,8 +156,7 @@ def _try_out(option: str, target: str) -> None:
 
 
 def _is_stream(path: Path) -> bool:
-    """Whether a path is a device or a pipe. Replacing a device, such as /dev/null, would break the
-    machine."""
+    """A device or a pipe. Replacing one, such as /dev/null, would break the machine."""
     return path.exists() and not path.is_file() and not path.is_dir()
 
 

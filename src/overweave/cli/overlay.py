@@ -127,8 +127,7 @@ def conclude(
 
 
 def end_with(matrix: Matrix, progress: Progress, left_out: str = "") -> None:
-    """Print the result of a proof in a few words. ``left_out`` says which hosts had no part in it. Raises
-    `Exit` if it is red."""
+    """Sum up a proof. ``left_out`` says which hosts had no part in it. Raises `Exit` if it is red."""
     if left_out and matrix.green:
         others = f"{len(matrix.hosts)} other hosts reach each other"
         progress("", ", ".join(filter(None, (f"incomplete: {left_out}; the {others}", matrix.without))))
@@ -214,8 +213,7 @@ def change_network(
     mtu: int = 0,
     yes: bool = False,
 ) -> None:
-    """Remove the overlay network, create it with another subnet or MTU, and prove it. Asks before it is
-    removed."""
+    """Ask, remove the overlay network, create it with another subnet or MTU, and prove it."""
     options = replace(of_runbook("change-network", inventory, yes), network=network, subnet=subnet, mtu=mtu)
     with start(c, options) as run:
         wanted = run.session.fleet.network

@@ -110,8 +110,7 @@ def _bounded(text: str) -> str:
 
 @contextlib.contextmanager
 def logged(task: str, warn: Progress) -> Iterator[RunLog]:
-    """A log that records how the run ended. An error gets a note with the log's path, unless the command line
-    was wrong."""
+    """Records how the run ended. An error, unless of the command line, gets a note with the log's path."""
     head = f"overweave {__version__}, in {os.getcwd()}: {shlex.join(sys.argv)}"
     log = RunLog(task, head, lambda what: warn("", what))
     try:

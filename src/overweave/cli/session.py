@@ -103,7 +103,6 @@ session = open_session
 
 
 def fleet_of(c: FleetContext, inventory: str | None, progress: Progress, **changes: Any) -> Fleet:
-    """The fleet that the command line asks for."""
     if inventory and inventory.startswith(VAGRANT):
         progress("", "asking Vagrant for its machines")
     # If the user gives an ssh configuration, host1 in it must not be taken for host1 of a lab.

@@ -115,8 +115,7 @@ def replace_address(c: FleetContext, host: str, options: Options = CHANGING_NETW
 def recover_swarm(
     c: FleetContext, survivor: str, inventory: str | None = None, *, yes: bool = False, dry_run: bool = False
 ) -> None:
-    """Continue with one manager, make the other hosts join it, and prove the overlay. Raises `Exit` if the
-    proof is red."""
+    """Continue with one manager, let the others join it, and prove the overlay. Raises `Exit` if red."""
     with start(c, of_runbook("recover-lost-swarm", inventory, yes, dry_run)) as run:
         session = run.session
         planned = lost_quorum.make_recovery(session, survivor)

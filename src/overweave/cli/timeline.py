@@ -42,8 +42,7 @@ class Timeline:
             self._of_fleet = None if host else lane[-1]
 
     def answered(self, host: str, now: float, *, ends: str = "") -> None:
-        """``ends``: a step that is done. What its host answers then, such as a join token, is for
-        another's."""
+        """``ends``: a step that is done. Its host's later answers, such as a join token, serve others."""
         with self._lock:
             if fleet := self._of_fleet:
                 fleet.end = now

@@ -25,8 +25,7 @@ LIKE = 0.7
 
 
 def explain(error: ParseError, program: str, tasks: Iterable[str], own: Iterable[str]) -> UsageError:
-    """Says in our words what Invoke's parser could not read. ``program`` is its name, and ``own`` are its own
-    options."""
+    """Says what Invoke's parser could not read. ``own`` are the options of the ``program`` itself."""
     context = error.context
     task = context.name if context is not None else None
     help_of = f"`{program} --help {task}`" if task else f"`{program} --help`"
@@ -58,8 +57,7 @@ def not_a_number(error: ValueError, words: Sequence[str], program: str) -> Usage
 
 
 def unreadable(error: Exception) -> UsageError:
-    """The error for a configuration that can't be read: Fabric's own, or that of ssh, which Fabric reads for
-    every task."""
+    """For Fabric's configuration, and for ssh's, which Fabric reads for every task."""
     return UsageError(
         f"the configuration of Fabric or ssh can't be read: {one_line(' '.join(str(error).split()))}",
         hint="it is in ~/.fabric.yaml, fabric.yaml, ~/.ssh/config, and in what -f and -S name: "

@@ -2,7 +2,8 @@
 
     OverweaveError
     +-- UsageError           2   the command line or the inventory is wrong; no host was contacted
-    |   +-- InventoryError       ... at a path of the inventory file; BadInventory has no path
+    |   +-- InventoryError       ... at a path of the inventory file
+    |       +-- BadInventory     ... in the file as a whole, or a line of its text
     +-- ConnectionProblem    3   a host can't be reached, or refuses the login
     |   +-- Unreachable          ... as if it were off
     |   +-- HostKeyProblem       ... because its key is unknown or has changed
@@ -66,8 +67,6 @@ class InventoryError(UsageError):
 
 
 class BadInventory(InventoryError):
-    """About an inventory as a whole, or a line of its text."""
-
     def __init__(self, message: str, *, hint: str = "") -> None:
         super().__init__("", message, hint=hint)
 

@@ -23,8 +23,7 @@ def write_atomically(path: Path, content: str | bytes, mode: int = 0o644) -> Non
 
 
 def try_out(path: Path) -> None:
-    """Raise the `OSError` that `write_atomically` would raise in an existing folder. Leaves no file
-    behind."""
+    """Raise the `OSError` that `write_atomically` would raise in an existing folder. Leaves no file."""
     fresh = _temporary(path)
     fresh.touch()
     fresh.unlink()
@@ -35,8 +34,7 @@ def _temporary(path: Path) -> Path:
 
 
 def state_folder(environment: Mapping[str, str] = os.environ) -> Path:
-    """The folder for Overweave's state by the XDG base directory specification. Raises `OSError` if there is
-    no home folder."""
+    """By the XDG base directory specification. Raises `OSError` if there is no home folder."""
     state_home = environment.get("XDG_STATE_HOME", "")
     try:
         # The specification says to ignore relative paths.

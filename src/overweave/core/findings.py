@@ -11,8 +11,7 @@ from .frozen import frozen
 
 
 class Severity(StrEnum):
-    """An error stops the deployment; a warning does not; a note only says what was seen, or could not be
-    checked."""
+    """Only an error stops the deployment. A note says what was seen, or could not be checked."""
 
     ERROR = "error"
     WARNING = "warning"

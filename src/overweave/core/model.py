@@ -125,8 +125,7 @@ class Schedule:
 
     @property
     def calendar(self) -> str:
-        """As a systemd calendar expression. Backups run at fixed times of day, whenever the host was
-        started."""
+        """For systemd. Backups run at fixed times of day, whenever the host was started."""
         if self.every.endswith("m") and self.period:
             return f"*:0/{self.period // 60}"
         if self.every.endswith("h") and self.period:
@@ -294,7 +293,6 @@ class Fleet:
 
     @property
     def store_host(self) -> Host:
-        """One of the hosts that have a server of the store."""
         return self.store_hosts[0]
 
     @cached_property
@@ -341,8 +339,7 @@ class Fleet:
 
 @frozen
 class Batch:
-    """How many hosts may restart their engines at the same time: ``count`` hosts, or ``percent`` of the
-    fleet."""
+    """How many engines may restart at once: those of ``count`` hosts, or ``percent`` of the fleet."""
 
     count: int = 0
     percent: int = 0

@@ -17,8 +17,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 WIDTH = 32
-"""How many hosts are worked on at the same time. ssh in Python is limited by one core, so more threads gain
-nothing."""
+"""How many hosts are worked on at once. ssh in Python is limited by one core, so more gain nothing."""
 PAIRS_AT_ONCE, MOST_TURNS = 650, 16
 SOON_SECONDS = 2.0
 """After Ctrl-C, work that takes longer than this to end is reported."""

@@ -14,8 +14,7 @@ REPLACEMENT = "\ufffd"
 
 
 def one_line(text: object, limit: int = NOTICE) -> str:
-    """The text without control characters, line breaks, direction marks and lone surrogates, cut to
-    ``limit``."""
+    """Without control characters, line breaks, direction marks and lone surrogates; cut to ``limit``."""
     clean = _replaced(str(text)[: limit + 1], lambda c: " ").strip()
     return clean if len(clean) <= limit else f"{clean[: limit - 2]} …"
 

@@ -97,8 +97,7 @@ class EngineReader(Protocol):
         """The nodes of its swarm. Raises `EngineError` (503) if it is no manager, or there is no leader."""
 
     def cluster(self) -> Json:
-        """Its swarm itself: the specification, its version, its CA; without the join
-        tokens. Raises as `nodes`."""
+        """Its swarm's specification, version and CA, without the join tokens. Raises like `nodes`."""
 
     def services(self) -> list[Json]:
         """The services of its swarm. Raises as `nodes`."""
@@ -116,8 +115,7 @@ class EngineReader(Protocol):
         """The configs of its swarm; none on engines before 17.06. Raises like `nodes`."""
 
     def joined(self) -> list[Json]:
-        """The tasks that represent plain containers of any node on networks of its swarm. Raises like
-        `nodes`."""
+        """The tasks for plain containers of any node on networks of its swarm. Raises like `nodes`."""
 
 
 class Engine(EngineReader, Protocol):
@@ -216,8 +214,7 @@ class Engine(EngineReader, Protocol):
         """Unlock this manager. Raises `EngineError` if the key is wrong."""
 
     def create_service(self, spec: Mapping[str, Json]) -> str:
-        """Create from a body of ``POST /services/create``; returns the id. Does not look up the image in a
-        registry."""
+        """Create from a body of ``POST /services/create``, without asking a registry; returns the id."""
 
     def remove_service(self, id_: str) -> None:
         """No error if the service is already gone."""

@@ -42,8 +42,7 @@ class ClusterStore(KeyValue, Protocol):
         """All agents in the gossip of the agent that answers."""
 
     def servers(self) -> list[Json]:
-        """Raft's configuration: which servers vote, and which leads. Raises `StoreError` if there is no
-        leader."""
+        """Raft's configuration: which servers vote, and which leads. Raises `StoreError` without a leader."""
 
     def servers_as_known(self) -> list[Json]:
         """Like `servers`, but from one server's disk, which works without a leader."""
@@ -69,8 +68,7 @@ class ClusterStore(KeyValue, Protocol):
         """Whether the store knows a token. Also False if it needs none."""
 
     def grant(self, name: str, rules: str, token: Secret) -> None:
-        """Add a token with a unique name, which allows only what the rules say. Removes other tokens of that
-        name."""
+        """Add a token that allows only what the rules say. It replaces all others of that name."""
 
     def gossip_with(self, key: Secret) -> None:
         """Switch all agents to this gossip key, without a restart. Raises `StoreError` if they use no key
@@ -85,8 +83,7 @@ class ClusterStore(KeyValue, Protocol):
         from the catalog. Raises `StoreError` for an unknown one."""
 
     def remove_server(self, id_: str) -> None:
-        """Remove a server from raft by its id. Raises `StoreError` if raft does not have it, or if there is
-        no leader."""
+        """Raises `StoreError` if raft has no server of this id, or no leader."""
 
 
 class EtcdStore(KeyValue, Protocol):

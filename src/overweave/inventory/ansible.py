@@ -88,8 +88,7 @@ def unreadable(path: Path | None) -> InventoryError:
 
 
 def list_inventory(path: Path) -> str:
-    """What Ansible makes of a file or a folder. Raises `InventoryError` if Ansible refuses it, or is not
-    installed."""
+    """What Ansible makes of a file or folder. Raises `InventoryError` if it refuses, or is missing."""
     if which(PROGRAM) is None:
         raise unreadable(path)
     if path.is_file():
@@ -289,8 +288,7 @@ class _Members(Mapping[str, Sequence[str]]):
 
 
 def _group_variables(groups: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[str, Any]]:
-    """Variables by host, from the groups that have any. The variables of a group win over those of its
-    parents."""
+    """Variables by host, from its groups. Those of a group win over those of its parents."""
     own = {
         name: {key: value for key, value in variables.items() if key.lower() in VARIABLES}
         for name, group in groups.items()
@@ -315,13 +313,16 @@ def _group_variables(groups: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[
 
 def _depths(groups: Mapping[str, Mapping[str, Any]]) -> dict[str, int]:
     """How many levels each group is below `all`, by the longest path."""
-    children = {name: _strings(group.get("children")) for name, group in groups.items()}
+    children = {
+        name: [child for child in _strings(group.get("children")) if child in groups]
+        for name, group in groups.items()
+    }
     parents = Counter(child for its in children.values() for child in its)
     depths = dict.fromkeys(groups, 0)
     ready = [name for name in groups if not parents[name]]
     while ready:
         name = ready.pop()
-        for child in (child for child in children[name] if child in groups):
+        for child in children[name]:
             depths[child] = max(depths[child], depths[name] + 1)
             parents[child] -= 1
             if not parents[child]:

@@ -109,8 +109,7 @@ def _build_store(wanted: GivenStore, backend: str) -> model.Store:
 
 
 def _refuse_own_store_settings(hosts: Sequence[model.Host], wanted: GivenStore) -> None:
-    """Refuses settings of our own store where somebody else runs it, and an image for a store that runs as a
-    service."""
+    """Refuses settings of our own store for an external one, and an image for a service."""
     if wanted.run_as == SERVICE and "image" in wanted.model_fields_set:
         raise InventoryError(
             "store.image",

@@ -62,8 +62,7 @@ def bytes_of(path: Path) -> bytes:
 
 
 def odd_characters(text: str) -> Iterator[tuple[int, str]]:
-    """The index of each character that is invisible, or only looks like a plain one, and its name with an
-    article."""
+    """Index and name, with an article, of each character that is invisible or only looks plain."""
     if text.isascii() and text.isprintable():
         return
     for at, character in enumerate(text):

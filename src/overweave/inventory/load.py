@@ -43,9 +43,8 @@ class Inventory:
 
     def choose(self, names: Sequence[str]) -> Fleet:
         """The hosts that ``-H`` names, or all. Raises `UsageError`."""
-        return choose_hosts(
-            names, self.fleet, self.groups, {**self.unusable, **(self.left_out if names else {})}
-        )
+        unusable = {**self.unusable, **(self.left_out if names else {})}
+        return choose_hosts(names, self.fleet, self.groups, unusable)
 
 
 def read_file(path: Path, known: Hosts | None = None) -> Inventory:
@@ -69,8 +68,7 @@ def read_file(path: Path, known: Hosts | None = None) -> Inventory:
 
 
 def load_fleet(path: Path) -> Fleet:
-    """All hosts of an inventory. Raises like `read_file`, and `UsageError` if two hosts are the same
-    machine."""
+    """All hosts. Raises like `read_file`, and `UsageError` if two hosts are the same machine."""
     inventory = read_file(path)
     with _errors_from(str(path)):
         return inventory.choose(())

@@ -37,14 +37,13 @@ LONGEST = 15
 def parse_range(value: object) -> IPv4Network:
     """A part of a subnet in CIDR form; host bits must be zero. Raises `ValueError`."""
     text = str(value).strip()
+    wrong = f"'{one_line(text, 60)}' is not a range such as 10.0.0.64/26"
+    if "/" not in text:
+        raise ValueError(wrong)
     try:
-        if "/" not in text:
-            raise AddressValueError
         return IPv4Network(text)
-    except AddressValueError:
-        raise ValueError(f"'{one_line(text, 60)}' is not a range such as 10.0.0.64/26") from None
     except ValueError as e:
-        raise ValueError(f"'{one_line(text, 60)}' is not a range such as 10.0.0.64/26: {e}") from None
+        raise ValueError(wrong if isinstance(e, AddressValueError) else f"{wrong}: {e}") from None
 
 
 def parse_address(value: object) -> IPv4Address:
@@ -81,16 +80,13 @@ def _as_given_subnet(value: object) -> object:
     return {"subnet": value} if isinstance(value, str) else value
 
 
-_GivenSubnet = GivenSubnet | Net
-"""For the schema that editors use."""
+_Subnet = Annotated[GivenSubnet, BeforeValidator(_as_given_subnet, json_schema_input_type=GivenSubnet | Net)]
 
 
 class GivenNetwork(Model):
     driver: Annotated[Literal["overlay", "bridge", "macvlan", "ipvlan"], Choice]
     hosts: Annotated[list[HostName], Field(min_length=1)] | None = None
-    subnets: list[
-        Annotated[GivenSubnet, BeforeValidator(_as_given_subnet, json_schema_input_type=_GivenSubnet)]
-    ] = []
+    subnets: list[_Subnet] = []
     mtu: Mtu | None = None
     internal: Flag = False
     attachable: Flag = True
@@ -106,8 +102,7 @@ class GivenNetwork(Model):
 
 
 def wanted_networks(given_networks: Mapping[str, GivenNetwork], fleet: Fleet) -> tuple[WantedNetwork, ...]:
-    """The networks as hosts are to have them. Raises `InventoryError` if one contradicts itself, another one
-    or the hosts."""
+    """Raises `InventoryError` if a network contradicts itself, another one or the hosts."""
     networks = tuple(_wanted_network(name, network, fleet) for name, network in given_networks.items())
     _refuse_overlaps(networks, fleet)
     _refuse_shared_parents(networks)
@@ -234,13 +229,12 @@ def _cut_subnet(at: str, wanted: GivenSubnet, network: GivenNetwork, hosts: Sequ
         same = dict.fromkeys(hosts, wanted.range) if wanted.range else {}
         return Subnet(wanted.subnet, gateway, same, wanted.reserved)
     refuse_unknown(f"{at}.ranges", wanted.ranges, hosts)
+    whole = wanted.range or wanted.subnet
     try:
         if len(hosts) == 1 and not wanted.slots and not wanted.ranges:
-            parts = {hosts[0]: wanted.range or wanted.subnet}
+            parts = {hosts[0]: whole}
         else:
-            parts = address_ranges.cut_subnet(
-                wanted.range or wanted.subnet, hosts, wanted.ranges, wanted.slots
-            )
+            parts = address_ranges.cut_subnet(whole, hosts, wanted.ranges, wanted.slots)
         if network.shim and wanted.subnet in parts.values():
             raise ValueError("a shim needs a part of the subnet: give `range` or `slots`")
         taken = (gateway, *wanted.reserved.values())
@@ -314,8 +308,7 @@ def _refuse_overlaps(networks: Sequence[WantedNetwork], fleet: Fleet) -> None:
 
 
 def _refuse_shared_parents(networks: Sequence[WantedNetwork]) -> None:
-    """Refuses a second network on an interface, as engines do (``is already using parent interface``,
-    measured)."""
+    """Engines refuse a second network on an interface: ``is already using parent interface``."""
     seen: dict[tuple[str, str], str] = {}
     for network in networks:
         for place in network.parents.items():

@@ -29,8 +29,7 @@ JSON = re.compile(r'\s*(?:\{\s*"|\[\s*[{"])')
 
 
 def read_inventory(text: str, path: Path | None = None) -> Reading:
-    """Read an inventory in any of these formats. ``path`` is its file, for programs that read that
-    themselves. Raises `InventoryError`."""
+    """``path`` is the text's file, for programs that read it themselves. Raises `InventoryError`."""
     text = _without_fence(text)
     if not text.strip():
         raise BadInventory("is empty", hint="an inventory has at least `hosts:`; see inventory/example.yml")
@@ -117,8 +116,7 @@ def _read_host_list(text: str) -> Reading | None:
 
 
 def _without_fence(text: str) -> str:
-    """The text without the marks of a Markdown code block that it was copied with. Lines keep their
-    numbers."""
+    """Removes the marks of a Markdown code block around copied text. Lines keep their numbers."""
     lines = text.strip().split("\n")
     if len(lines) < 3 or not lines[0].startswith("```") or lines[-1].strip() != "```":
         return text

@@ -113,10 +113,8 @@ def parse_address(value: Any) -> Any:
         try:
             split_target(word)
         except ValueError as e:
-            reason = (
-                str(e) or f"'{one_line(value, 100)}' is no address such as 10.0.0.11 or web1.example.org:2222"
-            )
-            raise ValueError(reason) from None
+            usual = f"'{one_line(value, 100)}' is no address such as 10.0.0.11 or web1.example.org:2222"
+            raise ValueError(str(e) or usual) from None
     return word
 
 
@@ -275,8 +273,7 @@ SECTIONS: dict[str, type[BaseModel]] = {
 
 
 def first_error(error: ValidationError, *at: str) -> InventoryError:
-    """The first error with its path, in the reader's words instead of the library's. ``at`` is the path of
-    the validated part."""
+    """In the reader's words instead of the library's. ``at`` is the path of the validated part."""
     errors: list[dict[str, Any]] = [{**e, "loc": (*at, *e["loc"])} for e in error.errors()]
     # For a union, the library reports every branch. Somebody who gave a mapping did not mean a plain path.
     fitting = [e for e in errors if not ("str" in e["loc"] and isinstance(e["input"], dict))]
@@ -293,10 +290,8 @@ def first_error(error: ValidationError, *at: str) -> InventoryError:
         if where.startswith("hosts.") and isinstance(value, str):
             hint = _hint_for_blank(value, GivenHost) or f"write it as {{address: {one_line(value, 60)}}}"
         return InventoryError(where, f"must be a mapping, not {shown}", hint=hint)
-    if kind == "too_short":
-        return InventoryError(where, "is empty")
-    if kind == "missing":
-        return InventoryError(where, "is missing")
+    if words := {"too_short": "is empty", "missing": "is missing"}.get(kind):
+        return InventoryError(where, words)
     if kind == "value_error":
         return InventoryError(where, str(first["ctx"]["error"]))
     if kind == "string_pattern_mismatch":

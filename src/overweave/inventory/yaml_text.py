@@ -42,8 +42,7 @@ class NotYaml(BadInventory):
 
 
 def compose_yaml(text: str) -> yaml.Node | None:
-    """The nodes of the first document, None for an empty one. Raises `NotYaml`, and `InventoryError` if the
-    text is too large."""
+    """The first document, None if it is empty. Raises `NotYaml`, and `InventoryError` if too large."""
     if len(text) > SIZE_LIMIT:
         raise BadInventory(f"is larger than {SIZE_LIMIT >> 20} million characters, which no inventory is")
     if "\t" in text:
@@ -137,8 +136,7 @@ def _scalar(node: yaml.ScalarNode) -> str | None:
 
 
 def line_of(text: str, where: str) -> int | None:
-    """The line, from 1, of the value at a path such as ``hosts.web2.address``. None if there is no such
-    value."""
+    """The line, from 1, of the value at a path such as ``hosts.web2.address``; None if there is none."""
     try:
         node = compose_yaml(text)
     except InventoryError:

@@ -142,20 +142,18 @@ def _cores(pair: Measured, flow: Flow | None) -> str:
     return " / ".join(f"{busy.all * busy.cores:.1f} of {busy.cores}" if busy else "-" for busy in both)
 
 
-def _missing_figures(result: Benchmark) -> list[Text]:
+def _missing_figures(result: Benchmark) -> Iterator[Text]:
     """Each reason once, with the first pair that has it."""
     pairs_by_reason: dict[tuple[str, str], list[str]] = {}
     for pair, plane in product(result.pairs, PLANES):
         missing = pair.planes[plane].missing
         for why in dict.fromkeys(missing[name] for name in MEASURES if name in missing):
             pairs_by_reason.setdefault((plane, why), []).append(_name(pair))
-    lines = []
     for (plane, why), pairs in list(pairs_by_reason.items())[:MOST]:
         style = "bold red" if plane == OVERLAY else "yellow"
-        lines.append(Text.assemble(("not measured: ", style), f"{plane}, {listed_first(pairs, 1)}: {why}"))
+        yield Text.assemble(("not measured: ", style), f"{plane}, {listed_first(pairs, 1)}: {why}")
     if any(plane == UNDERLAY for plane, _ in pairs_by_reason):
-        lines.append(Text("  --port names a port that the hosts' firewalls let through", style="dim"))
-    return lines
+        yield Text("  --port names a port that the hosts' firewalls let through", style="dim")
 
 
 def _limit(limit: Limit, everybody: tuple[str, ...]) -> Text:

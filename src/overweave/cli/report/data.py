@@ -96,8 +96,7 @@ def _decoded(value: bytes | None) -> str | None:
 
 
 def applied(planned: Plan, proof: Matrix | None, seconds: float) -> Data:
-    """How reports of a change end. ``seconds`` is the time of the whole run, and ``proof`` is null if none
-    was made."""
+    """How reports of a change end. ``seconds`` are the whole run's; ``proof`` is null if none was made."""
     return {"changed": bool(planned), "seconds": seconds, "stages": planned.stages, "proof": proof}
 
 

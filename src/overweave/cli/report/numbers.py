@@ -45,7 +45,6 @@ def label(cell: Cell) -> str:
 
 
 def slowest(result: Matrix) -> Pair | None:
-    """The pair with the longest round trip."""
     return max((p for p in result.pairs if trip(p) is not None), key=lambda p: trip(p) or 0, default=None)
 
 

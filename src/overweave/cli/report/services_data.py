@@ -13,8 +13,7 @@ from .serialise import Data, keys, report
 
 
 def services(result: ServiceProof) -> Data:
-    """``checks`` says for each host and path whether it works, and what was seen; null if it was not
-    tested."""
+    """``checks`` has the result of each host and path; null if it was not tested."""
 
     def of_host(verdicts: Mapping[str, Verdict]) -> Data:
         return {kind: keys(verdicts[kind], "ok detail") if kind in verdicts else None for kind in KINDS}

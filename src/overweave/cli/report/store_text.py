@@ -93,7 +93,6 @@ def _size(count: int) -> str:
 
 
 def backup(about: About, path: str) -> RenderableType:
-    """What a backup file contains."""
     index = f"{'index' if about.etcd else 'raft index'} {about.index}"
     headline = f"{path}: the store {about.summary}: {about.program}, {index}, {len(about.engines)} engines"
     return Group(headline, _networks_table(about.networks))

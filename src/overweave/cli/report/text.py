@@ -93,8 +93,7 @@ def _summary(result: Plan) -> Iterator[Text]:
 
 
 def _steps_by_host(result: Plan, order: Sequence[str]) -> Iterator[Text]:
-    """Hosts whose steps differ only in names and addresses are shown once: nobody reads the same page 25
-    times."""
+    """Hosts whose steps differ only in names and addresses are shown once."""
     by_host = grouped((step.host, step) for step in result.steps)
     alike: dict[str, list[str]] = {}
     for host in order:

@@ -205,7 +205,6 @@ def _fitting(hop: Hop) -> str:
 
 
 def _tooltip(hop: Hop) -> str:
-    """The text that appears when the pointer is over a node."""
     shows = "   ".join(hop.shows).replace("->", "→")
     lines = [f"{hop.kind.label} {hop.name}", hop.what, shows, seen_words(hop)]
     lines += [f"BROKEN: {problem.seen}. {problem.fix}" for problem in hop.problems]

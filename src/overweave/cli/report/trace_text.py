@@ -81,9 +81,8 @@ def _trace_lines(result: Trace, signs: Signs, width: int) -> Iterator[Text]:
         yield _labelled("calls", calls_words(result.calls), _style(result.calls.verdict.ok))
     if result.alias is not None:
         style = "bold red" if not result.alias.ok else "yellow" if len(result.alias.projects) > 1 else ""
-        yield from (
-            _labelled("name" * (at == 0), line, style) for at, line in enumerate(alias_lines(result.alias))
-        )
+        for at, line in enumerate(alias_lines(result.alias)):
+            yield _labelled("name" * (at == 0), line, style)
     if result.port is not None:
         yield _labelled("port", port_words(result.port), _style(result.port.ok))
     yield from (_labelled("note", note) for note in result.notes)
@@ -154,13 +153,11 @@ def verdict(result: Trace) -> str:
 
 
 def calls_words(calls: Calls) -> str:
-    """What happened to the calls to a service."""
     sees = f"; the service sees the client as {', '.join(calls.seen_as)}" if calls.seen_as else ""
     return f"{calls.address}, TCP {calls.port}: {calls.verdict.detail}{sees}"
 
 
 def echo_words(echo: Echo | None) -> str:
-    """What happened to the real packets."""
     if echo is None:
         return "not sent"
     if echo.problem:
@@ -241,8 +238,7 @@ def _boxed(content: Text, signs: Signs, inside: int) -> Text:
 
 
 def _back(way: TracedPath, signs: Signs, width: int) -> Iterator[Text]:
-    """The return path in one or two lines: it has the same devices, but other FDB and neighbour entries and
-    another route."""
+    """The return path, briefly: only its route and its FDB and neighbour entries differ."""
     pieces: list[tuple[str, bool]] = []
     host = ""
     for hop in way.hops:
