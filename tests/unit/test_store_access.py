@@ -10,7 +10,7 @@ from overweave.core.command import Secret
 from overweave.core.errors import DeadlineExceeded
 from overweave.remote.facts.credentials import AGENT_RULES, ENGINE_RULES, Credentials
 from overweave.remote.steps import GrantAccess
-from overweave.remote.steps.store_access import SECONDS
+from overweave.remote.steps.store_keys import ADMIT_SECONDS
 
 ALL = Credentials(Secret("key"), Secret("of-agents"), Secret("of-engines"), MANAGEMENT)
 
@@ -31,7 +31,7 @@ def test_agents_and_engines_are_let_in_and_gossip_with_the_fleets_key(hosts):
 def test_a_store_that_does_not_know_its_management_token_is_told(hosts):
     other = Credentials(ALL.gossip, ALL.agent, ALL.engine, Secret("another"))
     assert error_of(lambda: hosts.do(GrantAccess("a", "why", other)), DeadlineExceeded) == (
-        f"a: the store does not know its management token: not within {SECONDS:g} s\n"
+        f"a: the store does not know its management token: not within {ADMIT_SECONDS:g} s\n"
         "  -> see `docker logs consul` on its host"
     )
     assert not hosts.store.admits(ALL.agent)

@@ -63,24 +63,22 @@ def make_group(folder: Path) -> None:
 
 def thaw(folders: Iterable[Path]) -> None:
     """Let paused containers go on: in version 1 a frozen process does not die when it is killed."""
-    for folder in folders:
-        for file in _files(folder, "freezer.state"):
-            with suppress(OSError):
-                file.write_text("THAWED")
+    for file in _files(folders, "freezer.state"):
+        with suppress(OSError):
+            file.write_text("THAWED")
 
 
-def _files(folder: Path, name: str) -> list[Path]:
+def _files(folders: Iterable[Path], name: str) -> list[Path]:
     """Each may be gone when it is opened: a group can go away with its last process."""
-    return [Path(path, name) for path, _, files in os.walk(folder) if name in files]
+    return [Path(path, name) for folder in folders for path, _, files in os.walk(folder) if name in files]
 
 
 def processes(folders: Iterable[Path]) -> set[int]:
     """Ids of all visible processes in these control groups and the groups below them."""
     ids: set[int] = set()
-    for folder in folders:
-        for file in _files(folder, "cgroup.procs"):
-            with suppress(OSError):
-                ids.update(map(int, file.read_text().split()))
+    for file in _files(folders, "cgroup.procs"):
+        with suppress(OSError):
+            ids.update(map(int, file.read_text().split()))
     # 0 stands for all processes in pid namespaces that are hidden from this one.
     return ids - {0}
 

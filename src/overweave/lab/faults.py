@@ -22,6 +22,7 @@ from .waiting import wait_for
 CHAIN = "OVERWEAVE-FAULTS"
 """Has only the rules of `drop` and `cut`, so that `clear` removes exactly those."""
 
+SLOWLINK = "slowlink"
 _OFFLOADS = ("tx", "tso", "gso")
 
 
@@ -102,18 +103,14 @@ def undo_netem(host: LabHost) -> None:
     qdiscs = json.loads(_inside(host, "tc", "-json", "qdisc", "show", "dev", "eth0"))
     if any(qdisc["kind"] == "netem" for qdisc in qdiscs):
         _inside(host, "tc", "qdisc", "delete", "dev", "eth0", "root")
-    if pid := process.living(_slowlink_record(host)):
+    record = host.folder / SLOWLINK
+    if pid := process.living(record):
         process.kill(pid)
-        wait_for(
-            lambda: not process.living(_slowlink_record(host)),
-            10,
-            "the end of the slow cable",
-            host=host.name,
-        )
+        wait_for(lambda: not process.living(record), 10, "the end of the slow cable", host=host.name)
         must("ip", "link", "set", host.spec.veth(host.number), "arp", "on")
         network.attach(host.spec, host.spec.veth(host.number))
         _inside(host, "ethtool", "-K", "eth0", *(word for name in _OFFLOADS for word in (name, "on")))
-    _slowlink_record(host).unlink(missing_ok=True)
+    record.unlink(missing_ok=True)
 
 
 def mtu(host: LabHost, size: int) -> None:
@@ -164,10 +161,6 @@ def _undrop_all(host: LabHost) -> None:
     host.run(("iptables", "-w", "-X", CHAIN))
 
 
-def _slowlink_record(host: LabHost) -> Path:
-    return host.folder / "slowlink"
-
-
 def _slow_down(host: LabHost, loss_percent: float, delay_ms: float) -> None:
     spec, veth = host.spec, host.spec.veth(host.number)
     plug = spec.plug(host.number)
@@ -175,7 +168,7 @@ def _slow_down(host: LabHost, loss_percent: float, delay_ms: float) -> None:
     _inside(host, "ethtool", "-K", "eth0", *(word for name in _OFFLOADS for word in (name, "off")))
     with locked(spec.lock, keep=True) as lock:
         program = (sys.executable, slowlink.__file__, veth, plug, str(loss_percent), str(delay_ms))
-        process.start(_slowlink_record(host), program, log=host.console, lock=lock)
+        process.start(host.folder / SLOWLINK, program, log=host.console, lock=lock)
     wait_for(lambda: Path("/sys/class/net", plug).exists(), 10, "a slow cable", host=host.name)
     # Off the bridge, this machine would answer ARP on the cable itself and bypass the program.
     must("ip", "link", "set", veth, "nomaster", "arp", "off")

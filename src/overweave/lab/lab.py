@@ -147,7 +147,6 @@ class Lab:
         )
 
     def write_inventory(self, path: Path) -> None:
-        """Write the inventory to ``path`` atomically."""
         write_atomically(path, self.inventory())
 
     @classmethod

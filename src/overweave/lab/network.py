@@ -35,11 +35,8 @@ iptables -w -t nat -A POSTROUTING -o wan -j MASQUERADE
 def used_subnets() -> list[IPv4Network]:
     """Every IPv4 range that this machine has a route to, except the default route."""
     routes = json.loads(must("ip", "-json", "-4", "route", "show", "table", "all") or "[]")
-    return [
-        IPv4Network(r["dst"], strict=False)
-        for r in routes
-        if r["dst"][0].isdigit() and r["dst"] != "0.0.0.0/0"
-    ]
+    targets = (route["dst"] for route in routes)
+    return [IPv4Network(to, strict=False) for to in targets if to[0].isdigit() and to != "0.0.0.0/0"]
 
 
 def free_subnet(wanted: IPv4Network | None, promised: list[IPv4Network]) -> IPv4Network:

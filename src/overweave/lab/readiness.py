@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import socket
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from time import monotonic
 
 from overweave.core.errors import DeadlineExceeded, LabUnavailable, OverweaveError
@@ -16,20 +17,18 @@ BOOT_SECONDS = 120
 """How long one host may take. Every host adds two seconds, because they share the processors."""
 
 
+@dataclass
 class Banner:
     """Checks whether a server answers, over a single connection that stays open until it does.
 
     Abandoned connections would slow down a slow host even more.
     """
 
-    def __init__(
-        self, family: int, address: Callable[[], tuple[str, int] | str], request: bytes, expects: bytes
-    ) -> None:
-        self._family = family
-        self._address = address
-        self._request = request
-        self._expects = expects
-        self._socket: socket.socket | None = None
+    family: int
+    address: Callable[[], tuple[str, int] | str]
+    request: bytes
+    expects: bytes
+    _socket: socket.socket | None = None
 
     def answered(self) -> bool:
         """Check without waiting."""
@@ -42,7 +41,7 @@ class Banner:
         except (OSError, OverweaveError):
             answer = b""
         self.close()
-        return self._expects in answer
+        return self.expects in answer
 
     def close(self) -> None:
         if self._socket is not None:
@@ -50,14 +49,14 @@ class Banner:
         self._socket = None
 
     def _open(self) -> socket.socket:
-        fresh = socket.socket(self._family)
+        fresh = socket.socket(self.family)
         fresh.setblocking(False)
-        outcome = fresh.connect_ex(self._address())
+        outcome = fresh.connect_ex(self.address())
         if outcome not in (0, errno.EINPROGRESS):
             fresh.close()
             raise OSError(outcome, "no connection")
-        if self._request:
-            fresh.send(self._request)
+        if self.request:
+            fresh.send(self.request)
         return fresh
 
 

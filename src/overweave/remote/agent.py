@@ -14,7 +14,7 @@ from overweave.agent.protocol import words_of
 from overweave.core.command import query_script
 from overweave.core.errors import ConnectionProblem
 from overweave.core.parallel import Cancel
-from overweave.core.protocols import Clock, Reader, Stream
+from overweave.core.protocols import Clock, Reader
 
 TICK, SEND_SECONDS = 0.25, 10.0
 NO_PYTHON = "the host has no Python 3.8 or later"
@@ -113,9 +113,7 @@ class Program(Generic[R]):
         self._read = 0
         text = bundle(name).encode()
         words = map(str, (seconds, len(text), token, *arguments))
-        self._stream: Stream = reader.start(
-            replace(query_script(START, namespace, LOADER, *words), stdin=text)
-        )
+        self._stream = reader.start(replace(query_script(START, namespace, LOADER, *words), stdin=text))
 
     def tell(self, lines: Iterable[str]) -> None:
         """Send lines. If that fails, the next `listen` finds that the program has ended."""

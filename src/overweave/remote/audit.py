@@ -10,6 +10,7 @@ import contextlib
 import json
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import asdict, field
 from datetime import UTC, datetime
 from typing import Any
 
@@ -95,6 +96,7 @@ def stamp(time: datetime, separator: str = "T") -> str:
     return time.astimezone(UTC).isoformat(sep=separator, timespec="milliseconds").replace("+00:00", "Z")
 
 
+@frozen
 class Audit:
     """Writes the log on the hosts of ``writers``, and nothing about other hosts.
 
@@ -102,25 +104,16 @@ class Audit:
     ``warn`` is called once for that host. Only `Interrupted` is raised.
     """
 
-    def __init__(
-        self,
-        writers: Mapping[str, Writer],
-        run: Run,
-        *,
-        cancel: Cancel,
-        warn: Progress,
-        now: Callable[[], datetime] = now,
-    ) -> None:
-        self._writers = writers
-        self._run = run
-        self._cancel = cancel
-        self._warn = warn
-        self._now = now
-        self._lock = threading.Lock()
-        self._from: dict[str, str] = {}
-        self._unwritable: set[str] = set()
-        self._unsent: dict[str, list[str]] = {}
-        self._held: set[str] = set()
+    writers: Mapping[str, Writer]
+    run: Run
+    cancel: Cancel
+    warn: Progress
+    now: Callable[[], datetime] = now
+    _lock: threading.Lock = field(default_factory=threading.Lock)
+    _from: dict[str, str] = field(default_factory=dict)
+    _unwritable: set[str] = field(default_factory=set)
+    _unsent: dict[str, list[str]] = field(default_factory=dict)
+    _held: set[str] = field(default_factory=set)
 
     def begin(self, host: str, plan_digest: str, steps: Sequence[str]) -> None:
         """``steps`` are those that the plan has for this host."""
@@ -144,32 +137,26 @@ class Audit:
         finally:
             self._held.remove(host)
             # After an interruption, they go with the line that ends the run.
-            self._cancel.check()
+            self.cancel.check()
             self._send(host)
 
     def _append(self, host: str, kind: str, fields: dict[str, Any]) -> None:
         if not host:
-            each(self._writers, lambda name: self._append(name, kind, fields), cancel=self._cancel).all()
+            each(self.writers, lambda name: self._append(name, kind, fields), cancel=self.cancel).all()
             return
-        if host not in self._writers:
+        if host not in self.writers:
             return
-        self._unsent.setdefault(host, []).append(line(self._now(), self._run, kind, fields) + "\n")
+        self._unsent.setdefault(host, []).append(line(self.now(), self.run, kind, fields) + "\n")
         if host not in self._held:
             self._send(host)
 
     def _send(self, host: str) -> None:
         if not (text := "".join(self._unsent.pop(host, ()))):
             return
-        change = change_script(
-            script("came-from.sh") + APPEND,
-            FOLDER,
-            str(ROTATE_AT),
-            str(KEPT),
-            self._from.get(host, ""),
-            stdin=text.encode(),
-        )
+        arguments = (FOLDER, str(ROTATE_AT), str(KEPT), self._from.get(host, ""))
+        change = change_script(script("came-from.sh") + APPEND, *arguments, stdin=text.encode())
         try:
-            answer = self._writers[host].do(change).stdout
+            answer = self.writers[host].do(change).stdout
         except Interrupted:
             raise
         except OverweaveError as e:
@@ -178,7 +165,7 @@ class Audit:
                 self._unwritable.add(host)
             if not warned:
                 reason = one_line(getattr(e, "output", "") or e.message, 200)
-                self._warn(host, f"warning: {FOLDER}/{FILE} can't be written: {reason}")
+                self.warn(host, f"warning: {FOLDER}/{FILE} can't be written: {reason}")
         else:
             self._from[host] = one_line(answer, 100)
 
@@ -195,15 +182,10 @@ def line(time: datetime, run: Run, kind: str, fields: Mapping[str, Any]) -> str:
 
     The host replaces `FROM` by the address that the run came from. It comes before any other text.
     """
-    of_run = {
-        "who": run.who,
-        "sudo_user": run.sudo_user,
-        "version": run.version,
-        "task": run.task,
-    }
+    of_run = asdict(run)
     whole = {
         "time": stamp(time),
-        "run": one_line(run.id, 100),
+        "run": one_line(of_run.pop("id"), 100),
         "from": FROM,
         **{key: one_line(text, 200) for key, text in of_run.items() if text},
         "kind": kind,

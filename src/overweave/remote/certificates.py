@@ -144,7 +144,6 @@ class CertificateAuthority:
         return _pem(key) + _pem(certificate)
 
     def signed(self, certificate: x509.Certificate) -> bool:
-        """Whether this CA has signed a certificate."""
         return issued_by(certificate, self.certificate)
 
     def fits(self, certificate: x509.Certificate | None, wanted: Wanted, now: datetime) -> bool:
@@ -168,9 +167,8 @@ def new_ca(now: datetime) -> CertificateAuthority:
     key = ec.generate_private_key(ec.SECP256R1())
     # Each CA has a name of its own, because verification tries an issuer of the same name first.
     name = f"Overweave {now:%Y-%m-%d %H:%M:%S} {x509.random_serial_number() % 2**32:08x}"
-    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     certificate = (
-        _builder(name, subject, key, now, now + timedelta(days=365 * CA_YEARS))
+        _builder(name, None, key, now, now + timedelta(days=365 * CA_YEARS))
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_usage(signs=True), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
@@ -240,11 +238,7 @@ class Issuer:
         if self.authority.fits(file.certificate, wanted, self.now):
             return True
         certificate = file.certificate
-        if (
-            certificate is None
-            or not _names_match(certificate, wanted)
-            or not _is_valid(certificate, self.now)
-        ):
+        if not (certificate and _names_match(certificate, wanted) and _is_valid(certificate, self.now)):
             return False
         # Another CA issued it, and everything else is right.
         old = not self.authority.signed(certificate) and any(issued_by(certificate, c) for c in file.trusted)
@@ -277,7 +271,6 @@ def _own(file: HostFile) -> str:
 
 
 def issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
-    """Whether a CA has signed a certificate."""
     try:
         certificate.verify_directly_issued_by(authority)
     except BROKEN:
@@ -300,7 +293,7 @@ def _names_match(certificate: x509.Certificate, wanted: Wanted) -> bool:
 
 
 def _builder(
-    name: str, issuer: x509.Name, key: ec.EllipticCurvePrivateKey, now: datetime, ends: datetime
+    name: str, issuer: x509.Name | None, key: ec.EllipticCurvePrivateKey, now: datetime, ends: datetime
 ) -> x509.CertificateBuilder:
     # The standard allows 64 characters; cryptography counts bytes.
     short = name.encode()[:64].decode(errors="ignore")
@@ -308,7 +301,7 @@ def _builder(
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
-        .issuer_name(issuer)
+        .issuer_name(subject if issuer is None else issuer)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - SKEW)
@@ -333,11 +326,8 @@ def _usage(*, signs: bool) -> x509.KeyUsage:
 def _pem(item: x509.Certificate | ec.EllipticCurvePrivateKey) -> str:
     if isinstance(item, x509.Certificate):
         return item.public_bytes(serialization.Encoding.PEM).decode()
-    return item.private_bytes(
-        serialization.Encoding.PEM,
-        serialization.PrivateFormat.PKCS8,
-        serialization.NoEncryption(),
-    ).decode()
+    unencrypted = (serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    return item.private_bytes(serialization.Encoding.PEM, *unencrypted).decode()
 
 
 def now() -> datetime:

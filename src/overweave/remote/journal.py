@@ -307,17 +307,11 @@ def causes(text: str) -> tuple[Cause, ...]:
     for signature in SIGNATURES:
         if signature.store_is_down and runs_store:
             continue
-        match = _last(signature, lines)
-        if match:
+        if match := _last(signature, lines):
             shown = ["".join(c for c in group or "" if c.isprintable()) for group in match.groups()]
             source = f" ({signature.source})" if signature.source else ""
-            known.append(
-                Cause(
-                    signature.cause.format(*shown) + source,
-                    signature.remedy.format(*shown),
-                    signature.passing,
-                )
-            )
+            cause, remedy = signature.cause.format(*shown), signature.remedy.format(*shown)
+            known.append(Cause(cause + source, remedy, signature.passing))
     return tuple(known)
 
 
@@ -346,12 +340,8 @@ def _end_of_store(journal: str) -> tuple[Cause, ...]:
     # Consul lists its reasons on indented lines of their own.
     first = next((n for n in range(len(lines) - 1, 0, -1) if not lines[n].startswith("\t")), 0)
     words = one_line(" ".join(line.strip() for line in lines[first:]).removeprefix("==> "), 300)
-    return (
-        Cause(
-            f"the store does not stay up: {words}",
-            "correct `store: options:` or `store: image:` in the inventory",
-        ),
-    )
+    remedy = "correct `store: options:` or `store: image:` in the inventory"
+    return (Cause(f"the store does not stay up: {words}", remedy),)
 
 
 def _last(signature: Signature, lines: Sequence[str]) -> re.Match[str] | None:

@@ -20,6 +20,7 @@ from random import uniform
 from overweave.core.command import Change, change_script
 from overweave.core.errors import CommandFailed, ConnectionProblem, DeadlineExceeded, OverweaveError, Refused
 from overweave.core.frozen import frozen
+from overweave.core.grouping import grouped
 from overweave.core.parallel import Cancel, each
 from overweave.core.printable import one_line
 from overweave.core.protocols import Clock, Progress, Stream, Writer
@@ -231,9 +232,7 @@ def _take(
         if holders:
             break
     _refuse_twins(writers, holders, run)
-    hosts_by_holder: dict[str, list[str]] = {}
-    for name, holder in holders.items():
-        hosts_by_holder.setdefault(holder.words, []).append(name)
+    hosts_by_holder = grouped((holder.words, name) for name, holder in holders.items())
     return [
         Locked(
             f"{', '.join(hosts)} in use: {holder}",
@@ -274,16 +273,8 @@ def _ask(
 ) -> Holder | None:
     """Ask one host for its lock. Returns None if this run has it now, else who holds it."""
     mode = "change" if changes else "look"
-    stream = writer.start(
-        change_script(
-            script("came-from.sh") + script("hold-lock.sh"),
-            PATH,
-            who,
-            str(HEARTBEAT_TIMEOUT_SECONDS),
-            mode,
-            *ROLL_BACK,
-        )
-    )
+    program = script("came-from.sh") + script("hold-lock.sh")
+    stream = writer.start(change_script(program, PATH, who, str(HEARTBEAT_TIMEOUT_SECONDS), mode, *ROLL_BACK))
     stream.settimeout(1)
     name = writer.host.name
     line, received = "", b""

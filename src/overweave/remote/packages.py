@@ -58,10 +58,8 @@ class Packages:
     def change(self, writer: Writer, action: str, packages: Sequence[str] = ()) -> None:
         """``action`` is install, undo or remove. Raises `CommandFailed`, or `DeadlineExceeded` if the lock
         stays taken."""
-        host, wanted = (
-            writer.host.name,
-            change_script(*command(action, self.manager, packages, self.listed_in)),
-        )
+        host = writer.host.name
+        wanted = change_script(*command(action, self.manager, packages, self.listed_in))
 
         def attempt() -> Result:
             try:

@@ -58,17 +58,17 @@ def recorded_name(container: str, *, paused: bool) -> str:
     return f"{container}/paused" if paused else container
 
 
-def write_record(note: UndoRecord) -> Change:
+def write_record(record: UndoRecord) -> Change:
     """The command that writes an undo record to a host. It must run before the change."""
     return change_script(
         script("note-undo.sh"),
         UNDO_FOLDER,
-        note.kind,
+        record.kind,
         script("undo-made.sh") + script("take-back.sh"),
         UNIT,
         LINK,
         render("take-back.service.j2", notes=UNDO_FOLDER, unit=UNIT, link=LINK),
-        stdin=note.text.encode(),
+        stdin=record.text.encode(),
     )
 
 

@@ -6,9 +6,11 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import field, replace
 from functools import cached_property
 from ipaddress import IPv4Address
+from itertools import combinations
 
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
+from overweave.core.grouping import grouped
 from overweave.core.model import Fleet
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import addresses as advertise_addresses
@@ -51,15 +53,11 @@ def connections(facts: FleetFacts) -> Connections:
         return Connections(entries)
     names = facts.fleet.names
     reached = facts.survey.reached if facts.survey else keeping_known(facts, _own_endpoints(facts), names)
-    pairs = [(a, b) for at, a in enumerate(names) for b in names[at + 1 :]]
-    apart = [pair for pair in pairs if pair not in reached and pair[::-1] not in reached]
+    apart = [pair for pair in combinations(names, 2) if pair not in reached and pair[::-1] not in reached]
     relayed = _choose_relays(names, apart)
     addresses = inner_addresses(facts)
     advertised = addresses | _advertised(facts)
-    through: dict[Pair, list[str]] = {}
-    for (a, b), relay in relayed.items():
-        through.setdefault((a, relay), []).append(b)
-        through.setdefault((b, relay), []).append(a)
+    through = grouped(((a, relay), b) for pair, relay in relayed.items() for a, b in (pair, pair[::-1]))
     place = {name: at for at, name in enumerate(names)}
 
     def entry(a: str, b: str) -> Entry:

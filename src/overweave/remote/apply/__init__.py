@@ -1,1 +1,1 @@
-"""Changes hosts, and takes back what it changed where that fails. Nothing else changes a host."""
+"""Runs plans, and rolls back the changes of hosts that fail."""

@@ -31,9 +31,8 @@ def running(writer: Writer, known: Collection[str]) -> tuple[RunningContainer, .
                 continue
             name = str((listed.get("Names") or ["/"])[0]).lstrip("/")
             state = (unless_gone(engine.container, name) or {}).get("State") or {}
-            found.append(
-                RunningContainer(name, str(state.get("StartedAt") or ""), listed["State"] == "paused")
-            )
+            started = str(state.get("StartedAt") or "")
+            found.append(RunningContainer(name, started, paused=listed["State"] == "paused"))
     except EngineError:
         return tuple(map(RunningContainer, known))
     return tuple(sorted(found, key=lambda ran: ran.started))

@@ -33,11 +33,23 @@ def pass_gate(
 
     Raises an `OverweaveError`, such as `DeadlineExceeded`, that names the hosts that don't work.
     """
+
+    def start_containers(host: str) -> None:
+        if left := start_again(host, ran.get(host, ()), world):
+            if not step.started:
+                raise not_started(host, left)
+            world.unstarted.append(not_started(host, left))
+
     world.each(step.hosts, lambda host: _engine_answers(host, world))
     if step.nodes:
-        _registered(step.nodes, world)
+        missing = await_registered(step.nodes, lambda: world.store.keys(NODES), world, REGISTERED_SECONDS)
+        if who := ", ".join(missing):
+            raise DeadlineExceeded(
+                f"{who}: the engine is not registered in the store after {REGISTERED_SECONDS:g} s",
+                hint=f"is the store's port open from {who}? `fab preflight` tests it",
+            )
     islands = join_gossip(step.gossip, world) if step.gossip else []
-    world.each(step.hosts, lambda h: _containers_back(h, step, world, ran.get(h, ())))
+    world.each(step.hosts, start_containers)
     if step.prove:
         world.prove(step.hosts)
     world.each(step.hosts, lambda host: _stays_up(host, world))
@@ -56,21 +68,6 @@ def _engine_answers(host: str, world: StepContext) -> None:
         return True
 
     world.wait(answers, REGISTERED_SECONDS, "the engine does not answer", hint=JOURNAL)
-
-
-def _registered(nodes: Mapping[str, str], world: StepContext) -> None:
-    if who := ", ".join(await_registered(nodes, lambda: world.store.keys(NODES), world, REGISTERED_SECONDS)):
-        raise DeadlineExceeded(
-            f"{who}: the engine is not registered in the store after {REGISTERED_SECONDS:g} s",
-            hint=f"is the store's port open from {who}? `fab preflight` tests it",
-        )
-
-
-def _containers_back(host: str, step: PassGate, world: StepContext, ran: Iterable[RunningContainer]) -> None:
-    if left := start_again(host, ran, world):
-        if not step.started:
-            raise not_started(host, left)
-        world.unstarted.append(not_started(host, left))
 
 
 def _stays_up(host: str, world: StepContext) -> None:

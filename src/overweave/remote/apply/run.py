@@ -23,7 +23,11 @@ def apply(plan: Plan, world: StepContext, done: Done | None = None, *, go_on: bo
     done = Done() if done is None else done
     failed: list[OverweaveError] = []
     hosts = list(dict.fromkeys(step.host for step in plan.steps if step.host)) or list(world.writers)
-    world.each(hosts, lambda host: _begin(host, plan, world))
+
+    def begin(host: str) -> None:
+        world.audit.begin(host, plan.digest, [str(step) for step in plan.steps if step.host in (host, "")])
+
+    world.each(hosts, begin)
     outcome = FAILED
     try:
         for stage in plan.stages:
@@ -59,10 +63,6 @@ def apply(plan: Plan, world: StepContext, done: Done | None = None, *, go_on: bo
         with world.cancel.lifted():
             each(hosts, lambda host: world.audit.end(host, outcome), cancel=world.cancel)
     return done
-
-
-def _begin(host: str, plan: Plan, world: StepContext) -> None:
-    world.audit.begin(host, plan.digest, [str(step) for step in plan.steps if step.host in (host, "")])
 
 
 def _start_remaining(world: StepContext, done: Done) -> None:

@@ -10,22 +10,15 @@ from itertools import takewhile
 from typing import cast
 
 from overweave.core.errors import OverweaveError
+from overweave.core.grouping import grouped
 from overweave.core.parallel import WIDTH, each
 from overweave.core.protocols import STEP_DONE, Record
 from overweave.remote import undo
 from overweave.remote.audit import FAILED, OK
-from overweave.remote.steps import (
-    JoinGossip,
-    PassGate,
-    ProvePairs,
-    ProvideImage,
-    RestartEngine,
-    Stage,
-    Step,
-    UpgradeEngine,
-)
+from overweave.remote.steps import ProvideImage, RestartEngine, Stage, Step, UpgradeEngine
 from overweave.remote.steps.base import MeshStep
 from overweave.remote.steps.files import FileStep
+from overweave.remote.steps.gossip import JoinGossip, PassGate, ProvePairs
 
 from .containers import running
 from .fleet_context import Done, StepContext
@@ -37,9 +30,7 @@ from .window import Window
 
 def run_stage(stage: Stage, world: StepContext, done: Done) -> None:
     """Raises the errors of all hosts that failed, when the others have finished."""
-    by_host: dict[str, list[Step]] = {}
-    for step in stage.steps:
-        by_host.setdefault(step.host, []).append(step)
+    by_host = grouped((step.host, step) for step in stage.steps)
 
     def work(host: str) -> None:
         left = by_host[host]
@@ -130,9 +121,8 @@ def _do(step: Step, world: StepContext, done: Done, *, guarded: bool) -> None:
         for host in step.hosts:
             done.ran.pop(host, None)
         done.islands = done.islands or islands
-        commit(
-            [host for host in step.hosts if host in done.uncommitted and host not in step.later], world, done
-        )
+        passed = [host for host in step.hosts if host in done.uncommitted and host not in step.later]
+        commit(passed, world, done)
     elif isinstance(step, ProvePairs):
         world.prove(step.hosts)
     elif isinstance(step, MeshStep):

@@ -94,10 +94,9 @@ class _Walk:
             self._left -= 1
             if self._left < 0 or self._depth > DEPTH_LIMIT:
                 return _Outcome(True, True, tuple(drops))
-            fits = _all(condition.holds(self._packet) for condition in rule.conditions)
-            if fits is False:
+            if any(condition.holds(self._packet) is False for condition in rule.conditions):
                 continue
-            continues = fits is None
+            continues = any(condition.holds(self._packet) is None for condition in rule.conditions)
             match rule.act:
                 case RuleAction.ACCEPT:
                     accepted = True
@@ -121,14 +120,3 @@ class _Walk:
             if not continues:
                 return _Outcome(accepted, at_end, (*drops[:1], *drops[1:][-1:]))
         return _Outcome(accepted, True, (*drops[:1], *drops[1:][-1:]))
-
-
-def _all(answers: Iterable[bool | None]) -> bool | None:
-    """False if one answer is False, else None if one is unknown."""
-    result: bool | None = True
-    for answer in answers:
-        if answer is False:
-            return False
-        if answer is None:
-            result = None
-    return result

@@ -95,12 +95,8 @@ def _rule(text: str) -> Rule:
             target = next(words, "")
             if target in HARMLESS:
                 break
-            return Rule(
-                text,
-                tuple(conditions),
-                ACTS.get(target, RuleAction.GOTO if word == "-g" else RuleAction.JUMP),
-                target,
-            )
+            action = ACTS.get(target, RuleAction.GOTO if word == "-g" else RuleAction.JUMP)
+            return Rule(text, tuple(conditions), action, target)
         if condition := _condition(word, lambda: next(words, ""), negated):
             conditions.append(condition)
         negated = word == "!"
@@ -113,11 +109,9 @@ def _condition(word: str, value: Callable[[], str], negated: bool) -> Condition 
         case "-p":
             protocol = value()
             name = PROTOCOLS.get(protocol, protocol)
-            return (
-                ALWAYS
-                if name in ("all", "0")
-                else Condition(PacketField.PROTOCOL, names=(name,), negated=negated)
-            )
+            if name in ("all", "0"):
+                return ALWAYS
+            return Condition(PacketField.PROTOCOL, names=(name,), negated=negated)
         case _ if word in ADDRESSES:
             return _addresses(ADDRESSES[word], value(), negated)
         case _ if word in PORTS:
@@ -143,8 +137,6 @@ def _condition(word: str, value: Callable[[], str], negated: bool) -> Condition 
             return None if value() in WITHOUT_MEANING else UNKNOWN
     # Any other word is "!", or the value of an unknown option, which has already given an unknown condition.
     return UNKNOWN if word.startswith("-") else None
-
-    # Any other word is the value of an unknown option, which has already given an unknown condition.
 
 
 def _addresses(what: PacketField, text: str, negated: bool) -> Condition:

@@ -10,6 +10,7 @@ from dataclasses import replace
 from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, IPv6Network, collapse_addresses, ip_address
 
 from overweave.core.frozen import frozen
+from overweave.core.grouping import grouped
 from overweave.core.printable import one_line
 from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.tunnel import INTERFACE
@@ -141,9 +142,7 @@ def listed(addresses: Collection[Address]) -> list[str]:
 
 
 def _by_protocol(shape: _Match, ports: Iterable[tuple[str, int]]) -> list[_Match]:
-    numbers: dict[str, list[int]] = {}
-    for protocol, port in dict.fromkeys(ports):
-        numbers.setdefault(protocol, []).append(port)
+    numbers = grouped(dict.fromkeys(ports))
     return [replace(shape, protocol=protocol, ports=its) for protocol, its in numbers.items()]
 
 
@@ -252,10 +251,8 @@ def _iptables(match: _Match) -> str:
     if not match.ports:
         return " ".join((*(f"-{direction[0]} {INTERFACE}" for direction in match.directions), "-j ACCEPT"))
     end = f" -{'d' if match.outgoing else 's'} {','.join(match.others)}" if match.others else ""
-    ports = ("--dport " if len(match.ports) == 1 else "-m multiport --dports ") + ",".join(
-        map(str, match.ports)
-    )
-    packets = f"-p {match.protocol}{end} {ports}"
+    option = "--dport" if len(match.ports) == 1 else "-m multiport --dports"
+    packets = f"-p {match.protocol}{end} {option} {','.join(map(str, match.ports))}"
     return f"{packets} -j ACCEPT" if match.accept else f"! -i lo {packets} -j DROP"
 
 

@@ -8,14 +8,15 @@ import random
 import fabric
 
 from overweave.core.errors import HostKeyProblem
+from overweave.core.frozen import frozen
 from overweave.core.model import NO_JUMP, Host
 from overweave.core.parallel import Cancel
 
 from .agent import USUAL, Agent
-from .connection import Connection
 from .errors import connection_problem
 from .host_keys import trust
 from .jump_hosts import JumpHosts, gateway_of
+from .login import Connection
 from .settings import with_settings
 from .transport import Dropped, OrderedTransport
 
@@ -26,36 +27,28 @@ PAUSE_SECONDS = 0.5
 """The pause between the first two attempts. Later ones are longer."""
 
 
+@frozen
 class Connector:
     """Connects to one host, any number of times."""
 
-    def __init__(
-        self,
-        host: Host,
-        config: fabric.Config,
-        jump_hosts: JumpHosts,
-        cancel: Cancel,
-        *,
-        accept_new_host_keys: bool = False,
-    ) -> None:
-        self._host = host
-        self._config = config
-        self._jump_hosts = jump_hosts
-        self._cancel = cancel
-        self._accept_new = accept_new_host_keys
+    host: Host
+    config: fabric.Config
+    jump_hosts: JumpHosts
+    cancel: Cancel
+    accept_new_host_keys: bool = False
 
     def connect(self) -> fabric.Connection:
         """Raises `ConnectionProblem` or a subclass. The ``host`` of the error may be a jump host."""
-        host, access = self._host, self._host.access
-        connection = connection_to(host, self._config)
+        host, access = self.host, self.host.access
+        connection = connection_to(host, self.config)
         self._trust(connection, host.name)
-        gateway = self._jump_hosts.connect(
+        gateway = self.jump_hosts.connect(
             connection.gateway,
             (access.known_hosts, access.more_known_hosts, access.jump and (access.key, access.more_keys)),
             self._connect_jump_host,
         )
         connection.gateway = gateway
-        with self._jump_hosts.turn(gateway):
+        with self.jump_hosts.turn(gateway):
             self._log_in(connection, host.name)
         return connection
 
@@ -65,12 +58,12 @@ class Connector:
         self._log_in(connection, name)
 
     def _trust(self, connection: fabric.Connection, name: str, *, is_jump_host: bool = False) -> None:
-        access = self._host.access
+        access = self.host.access
         # The first key of a jump host is never accepted without a question.
-        learns = access.key_learnt and not is_jump_host
+        accept_new = self.accept_new_host_keys or (access.key_learnt and not is_jump_host)
         try:
             files = [access.known_hosts, *access.more_known_hosts] if access.known_hosts else []
-            trust(connection, files, accept_new=self._accept_new or learns, is_jump_host=is_jump_host)
+            trust(connection, files, accept_new=accept_new, is_jump_host=is_jump_host)
         except HostKeyProblem as e:
             e.host = name
             raise
@@ -86,7 +79,7 @@ class Connector:
                 if not isinstance(e, Dropped) or attempt == ATTEMPTS:
                     raise connection_problem(e, connection, name, connection.connect_timeout) from e
             # Random pauses, so that connections that were dropped together don't come back together.
-            self._cancel.pause(PAUSE_SECONDS * attempt * random.uniform(0.5, 1.5))  # noqa: S311
+            self.cancel.pause(PAUSE_SECONDS * attempt * random.uniform(0.5, 1.5))  # noqa: S311
         connection.transport.watch()
 
 

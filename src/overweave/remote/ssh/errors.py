@@ -12,8 +12,7 @@ import paramiko
 
 from overweave.core.errors import ConnectionProblem, OverweaveError, Unreachable
 
-from .connection import Connection
-from .login import NeedsAgent
+from .login import Connection, NeedsAgent
 from .transport import PROHIBITED, Dropped, NotOpened
 
 NO_ANSWER = "is the host up, and its sshd running?"

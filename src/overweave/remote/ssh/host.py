@@ -41,8 +41,6 @@ ASK_SECONDS, DO_SECONDS = 60.0, 1800.0
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
 logging.getLogger("paramiko").propagate = False
 
-MARKED = r"%s\n"
-
 EngineOver = Callable[[Callable[[], Stream], Host, Recorder], Engine]
 
 
@@ -63,9 +61,10 @@ class SshHost:
         accept_new_host_keys: bool = False,
         record: Recorder = unrecorded,
     ) -> None:
-        self._host = host
+        self.host = host
         self._record = record
         self._mark = make_mark()
+        self._print_mark = Command(("printf", r"%s\n", self._mark)).shell()
         self._cancel = cancel
         self._sudo: tuple[str, ...] = ()
         self._password: Secret | None = None
@@ -77,17 +76,9 @@ class SshHost:
         self._sessions = Sessions(host.name, self._connect)
         self._runner = Runner(self._mark)
         self._ports = Ports(host.name, self._mark, lambda: self._connected().transport, self._session)
-        self._engine = engine_over(self._dial_engine, host, record)
+        self.engine = engine_over(self._dial_engine, host, record)
         self._dialed: list[paramiko.Channel] = []
         cancel.break_with(self._break_off)
-
-    @property
-    def host(self) -> Host:
-        return self._host
-
-    @property
-    def engine(self) -> Engine:
-        return self._engine
 
     @property
     def reached_at(self) -> str:
@@ -124,7 +115,7 @@ class SshHost:
         answers = questions.answers(output)
         if len(answers) < len(queries):
             said = output.stderr if questions.private else output.output
-            raise CommandFailed(str(queries[len(answers)]), output.status, said, host=self._host.name)
+            raise CommandFailed(str(queries[len(answers)]), output.status, said, host=self.host.name)
         return tuple(answers)
 
     def do(self, change: Change) -> Result:
@@ -136,7 +127,7 @@ class SshHost:
             for result in results:
                 if not result.ok:
                     raise CommandFailed(
-                        str(result.command), result.status, result.output, host=self._host.name
+                        str(result.command), result.status, result.output, host=self.host.name
                     )
                 yield result
 
@@ -160,7 +151,7 @@ class SshHost:
     def _record_call(self, what: str, started: float, outcome: str, output: str = "") -> None:
         if self._given_password:
             output = output.replace(self._given_password.reveal(), str(self._given_password))
-        self._record(Record(self._host.name, what, time.monotonic() - started, outcome, output))
+        self._record(Record(self.host.name, what, time.monotonic() - started, outcome, output))
 
     def _is_connected(self) -> bool:
         return self._connection is not None and self._connection.transport.is_active()
@@ -173,14 +164,14 @@ class SshHost:
     def _gone(self) -> ConnectionProblem:
         self._record_end()
         return ConnectionProblem(
-            "the ssh connection is gone", host=self._host.name, hint="run the same command again"
+            "the ssh connection is gone", host=self.host.name, hint="run the same command again"
         )
 
     def _execute(self, command: Command, *, as_user: bool = False) -> paramiko.Channel:
         """Start a command as root, unless ``as_user``."""
         whole = command if as_user else Command((*self._sudo, *command.words))
         # The login shell prints the mark first. Anything that its start-up files print comes before that.
-        line = f"{Command(('printf', MARKED, self._mark)).shell()}; exec {whole.shell()}"
+        line = f"{self._print_mark}; exec {whole.shell()}"
         return self._session(line, str(whole), password=None if as_user else self._password)
 
     def _session(self, line: str, shown: str, *, password: Secret | None = None) -> paramiko.Channel:
@@ -200,7 +191,7 @@ class SshHost:
                 raise self._gone() from e
             raise ConnectionProblem(
                 f"`{shown}` could not be started: {e}",
-                host=self._host.name,
+                host=self.host.name,
                 hint="is the host up? Then run the same command again: it goes on from what it finds",
             ) from e
         return channel
@@ -209,14 +200,13 @@ class SshHost:
         try:
             encoded = line.encode()
         except UnicodeEncodeError as e:
-            raise CommandFailed(shown, 126, "it is no text", host=self._host.name) from e
+            raise CommandFailed(shown, 126, "it is no text", host=self.host.name) from e
         if b"\0" in encoded:
-            raise CommandFailed(shown, 126, "no program takes a NUL", host=self._host.name)
+            raise CommandFailed(shown, 126, "no program takes a NUL", host=self.host.name)
         return encoded
 
     def _dial_engine(self) -> Stream:
-        mark = Command(("printf", MARKED, self._mark)).shell()
-        line = f"{REQUIRE_ENGINE_RELAY}; {mark}; {dial_line(self._sudo)}"
+        line = f"{REQUIRE_ENGINE_RELAY}; {self._print_mark}; {dial_line(self._sudo)}"
         channel = self._session(line, f"dial {SOCKET}", password=self._password)
         self._dialed = [*(c for c in self._dialed if not c.closed), channel]
         return AfterMark(channel, self._mark, self._no_engine)
@@ -225,7 +215,7 @@ class SshHost:
         if last_line(said) != NO_ENGINE_RELAY:
             return self._odd_shell(said)
         return ConnectionProblem(
-            f"cannot reach its engine's socket: {NO_ENGINE_RELAY}", host=self._host.name, hint=INSTALL_PERL
+            f"cannot reach its engine's socket: {NO_ENGINE_RELAY}", host=self.host.name, hint=INSTALL_PERL
         )
 
     def _break_off(self) -> None:
@@ -273,11 +263,11 @@ class SshHost:
         try:
             ended = next(by_runner, None) or self._by_session(command, check, as_user=as_user)
         except EndlessOutput:
-            raise CommandFailed(str(command), 0, "its output has no end", host=self._host.name) from None
+            raise CommandFailed(str(command), 0, "its output has no end", host=self.host.name) from None
         except BROKEN as e:
             raise self._broke_off(command) from e
         if ended.status == KILLED:
-            raise CommandFailed(str(command), 128, "killed by a signal", host=self._host.name)
+            raise CommandFailed(str(command), 128, "killed by a signal", host=self.host.name)
         out, err = (said.decode(errors="replace") for said in (ended.out, ended.err))
         return Result(command, ended.status, out, err)
 
@@ -306,7 +296,7 @@ class SshHost:
     def _stuck(self, command: Command, seconds: float) -> ConnectionProblem:
         return ConnectionProblem(
             f"`{command}` has not ended within {seconds:g} s",
-            host=self._host.name,
+            host=self.host.name,
             hint="something hangs there, such as a disk or a mount: `ssh` there, and see `dmesg`",
         )
 
@@ -316,7 +306,7 @@ class SshHost:
         return ConnectionProblem(
             f"the login shell of {user} is no POSIX shell: "
             + (f"it says: {words}" if words else "it says nothing"),
-            host=self._host.name,
+            host=self.host.name,
             hint=f"`chsh -s /bin/sh {user}` on the host, or connect as another user",
         )
 
@@ -328,16 +318,14 @@ class SshHost:
             # What the kernel says of a server that was killed depends on who of the two wrote last.
             error = None
         said = str(error or "") or transport.last_words if transport is not None else ""
-        self._record(
-            Record(self._host.name, "the ssh connection", 0, "is gone", said or "the server hung up")
-        )
+        self._record(Record(self.host.name, "the ssh connection", 0, "is gone", said or "the server hung up"))
 
     def _broke_off(self, command: Command) -> ConnectionProblem:
         if not self._is_connected():
             self._record_end()
         return ConnectionProblem(
             f"the ssh connection broke off during `{command}`",
-            host=self._host.name,
+            host=self.host.name,
             hint="run the same command again: it goes on from what it finds",
         )
 
@@ -349,7 +337,7 @@ class SshHost:
         try:
             self._sudo = become_root(run, user, self._given_password)
         except SudoProblem as e:
-            e.host = self._host.name
+            e.host = self.host.name
             raise
         if self._sudo == WITH_PASSWORD:
             self._password = self._given_password

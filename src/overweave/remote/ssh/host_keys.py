@@ -20,8 +20,8 @@ import paramiko
 from overweave.core.errors import HostKeyProblem
 
 from . import known_hosts
-from .connection import Connection
 from .known_hosts import CA, REVOKED, Certificate, Entry
+from .login import Connection
 from .settings import known_hosts_files
 from .transport import OrderedTransport
 

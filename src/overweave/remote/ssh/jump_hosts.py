@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Hashable
 from concurrent.futures import Future
 from typing import TypeAlias
 
 import fabric
 from fabric.connection import derive_shorthand
 
-from .connection import Connection
+from .login import Connection
 from .settings import with_settings
 
 COMMANDS = 8
@@ -87,11 +87,9 @@ class JumpHosts:
                 connection.set_result(gateway)
         return connection.result()
 
-    @contextlib.contextmanager
-    def turn(self, gateway: Gateway) -> Iterator[None]:
+    def turn(self, gateway: Gateway) -> contextlib.AbstractContextManager[object]:
         """Wait until a connection through this gateway may log in."""
-        with self._commands if isinstance(gateway, str) else contextlib.nullcontext():
-            yield
+        return self._commands if isinstance(gateway, str) else contextlib.nullcontext()
 
     def close(self) -> None:
         """Close the connections, the last jump host of each path first."""

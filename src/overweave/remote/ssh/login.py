@@ -1,14 +1,20 @@
-"""Logs in with what paramiko does not know of ssh's configuration: `CertificateFile`, and FIDO key files."""
+"""Logs in with what paramiko and Fabric don't know of ssh's configuration: `CertificateFile`, FIDO key files,
+and ProxyCommands as ssh runs them."""
 
 from __future__ import annotations
 
+import os
+import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import fabric
 import paramiko
 from paramiko.pkey import PublicBlob
+
+from overweave.core.ssh_settings import fill, refuse_for_shells
 
 from .agent import KEY_FILES, Agent, public_key
 
@@ -100,3 +106,23 @@ def _load(paths: Sequence[Path], fields: bytes, passphrase: str | None) -> Itera
                 key = kind.from_private_key_file(str(path), passphrase)
                 if fields.startswith(_after(key.asbytes(), 1)):
                     yield key
+
+
+class Connection(fabric.Connection):  # type: ignore[misc]
+    """The caller sets ``gateway``, because Fabric visits jump hosts in another order than ssh."""
+
+    def __init__(self, host: str, **options: Any) -> None:
+        super().__init__(host, **options, gateway=False)
+        self.client = Client(self.ssh_config.get("certificatefile", ()))
+
+    def open_gateway(self) -> paramiko.ProxyCommand | paramiko.Channel:
+        if not isinstance(self.gateway, str):
+            channel: paramiko.Channel = self.gateway.transport.open_channel(
+                "direct-tcpip", (self.host, int(self.port)), ("", 0), timeout=self.connect_timeout
+            )
+            return channel
+        refuse_for_shells(self.original_host, self.host, self.user)
+        settings = {**self.ssh_config, "hostname": self.host, "port": str(self.port), "user": self.user}
+        command = fill(self.gateway, self.original_host, settings)
+        shell = os.environ.get("SHELL") or "/bin/sh"
+        return paramiko.ProxyCommand(shlex.join((shell, "-c", f"exec {command}")))

@@ -7,6 +7,7 @@ import contextlib
 import socket
 import threading
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from socketserver import BaseRequestHandler, ThreadingTCPServer
 
 import paramiko
@@ -21,25 +22,19 @@ from .relays import INSTALL_PERL, NO_RELAY, last_line, port_line
 from .transport import PROHIBITED, NotOpened
 
 
+@dataclass(eq=False, repr=False)
 class Ports:
     """``session`` lets the login shell run a line, which errors call by the second argument."""
 
-    def __init__(
-        self,
-        host: str,
-        mark: str,
-        transport: Callable[[], paramiko.Transport],
-        session: Callable[[str, str], paramiko.Channel],
-    ) -> None:
-        self._host = host
-        self._mark = mark
-        self._transport = transport
-        self._session = session
-        self._forwards = True
+    host: str
+    mark: str
+    transport: Callable[[], paramiko.Transport]
+    session: Callable[[str, str], paramiko.Channel]
+    _forwards: bool = True
 
     def stream(self, address: str, port: int) -> Stream:
         if self._forwards:
-            transport = self._transport()
+            transport = self.transport()
             try:
                 channel: paramiko.Channel = transport.open_channel(
                     "direct-tcpip", (address, port), ("127.0.0.1", 0), timeout=CONNECT_SECONDS
@@ -56,9 +51,9 @@ class Ports:
 
     def _relay(self, address: str, port: int) -> Stream:
         """Connect to a port through a program on the host, instead of its sshd."""
-        channel = self._session(port_line(self._mark, address, port), f"connect to {address} port {port}")
+        channel = self.session(port_line(self.mark, address, port), f"connect to {address} port {port}")
         channel.settimeout(CONNECT_SECONDS)
-        stream = AfterMark(channel, self._mark, lambda said: self._no_port(address, port, last_line(said)))
+        stream = AfterMark(channel, self.mark, lambda said: self._no_port(address, port, last_line(said)))
         with closed_on_error(channel, lambda error: self._no_port(address, port, str(error))):
             stream.await_mark()
         return stream
@@ -67,13 +62,13 @@ class Ports:
         if reason == NO_RELAY:
             return NoWayToPorts(
                 "its sshd forwards no ports, and it has neither Perl nor bash to do that instead",
-                host=self._host,
+                host=self.host,
                 hint=f"{INSTALL_PERL}; or set `AllowTcpForwarding local` in its sshd_config, without "
                 "`DisableForwarding`, and reload its sshd",
             )
         return ConnectionProblem(
             f"no connection to {address} port {port} from the host: {reason or 'no answer'}",
-            host=self._host,
+            host=self.host,
             hint="`ss -ltn` at that address shows what listens there",
         )
 

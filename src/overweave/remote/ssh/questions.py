@@ -40,11 +40,10 @@ class Questions:
 
     def record(self, whole: Result) -> str:
         """The output for a record, without the marks and without private answers."""
-        first, *others = whole.stdout.split(f"\n{self._mark} ")
-        pieces = [first, *others]
+        pieces = whole.stdout.split(f"\n{self._mark} ")
         for number, query in enumerate(self._queries[: len(pieces)]):
             if query.private:
-                status, end, output = pieces[number].partition("\n") if number else ("", "", first)
+                status, end, output = pieces[number].partition("\n") if number else ("", "", pieces[0])
                 pieces[number] = f"{status}{end}{REDACTED}" if output else pieces[number]
         shown = Result(whole.command, whole.status, f"\n{self._mark} ".join(pieces), whole.stderr).output
         return shown.replace(f"{self._mark}\n", "").replace(self._mark, "exit code")

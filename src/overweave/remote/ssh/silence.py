@@ -20,7 +20,7 @@ import paramiko
 from overweave.core.printable import one_line
 
 SILENCE_SECONDS = 15.0
-"""Less than `lock.PATIENCE_SECONDS`, so that this side gives up first."""
+"""Less than `lock.HEARTBEAT_TIMEOUT_SECONDS`, so that this side gives up first."""
 QUESTIONS = 3
 """How many questions are sent in that time, the first after a third of it."""
 

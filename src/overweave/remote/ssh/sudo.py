@@ -13,6 +13,7 @@ WITH_PASSWORD = ("sudo", "-k", "-S", "-p", "", "--")
 """-k: a password that sudo remembers would otherwise end up in the command's own input."""
 ENGLISH = ("env", "LC_ALL=C")
 NOT_FOUND = 127
+WANTS_TERMINAL = "must have a tty"
 
 
 def become_root(run: Callable[[Command], Result], user: str, password: Secret | None) -> tuple[str, ...]:
@@ -27,7 +28,7 @@ def become_root(run: Callable[[Command], Result], user: str, password: Secret | 
         raise SudoProblem(
             f"user {user} is not root and there is no sudo", hint="install sudo, or connect as root"
         )
-    if password is None or _wants_terminal(result):
+    if password is None or WANTS_TERMINAL in result.stderr:
         raise _refusal(user, result)
     result = run(Command((*ENGLISH, *WITH_PASSWORD, "true"), Secret(f"{password.reveal()}\n")))
     if not result.ok:
@@ -35,12 +36,8 @@ def become_root(run: Callable[[Command], Result], user: str, password: Secret | 
     return WITH_PASSWORD
 
 
-def _wants_terminal(result: Result) -> bool:
-    return "must have a tty" in result.stderr
-
-
 def _refusal(user: str, result: Result) -> SudoProblem:
-    if _wants_terminal(result):
+    if WANTS_TERMINAL in result.stderr:
         return SudoProblem(
             f"sudo lets user {user} in from a terminal only (`requiretty` in its sudoers)",
             hint=f"in a terminal there: `echo 'Defaults:{user} !requiretty' | "

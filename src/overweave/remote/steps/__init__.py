@@ -35,15 +35,14 @@ from .endpoints import (
 )
 from .engine import ProvideImage, RemoveImage, RestartEngine, UpgradeEngine, is_version
 from .etcd_servers import AddMember, MoveMember, RemoveMember
-from .files import RELOAD, InstallUnit, RecordBefore, RemoveFile, RemoveUnit, WriteFile, WriteSecret
+from .files import RELOAD, InstallUnit, RecordBefore, RemoveFile, RemoveUnit, TuneLink, WriteFile, WriteSecret
 from .forwarding import FdbRepair, RemoveVxlan, RepairFdb
 from .gossip import AnnounceLeft, JoinGossip, PassGate, ProvePairs
 from .mesh import ConnectTunnel, ReplaceTunnelKeys, RouteOverlay
 from .networks import CreateNetwork, RemoveNetwork
 from .packages import InstallPackages, RemovePackages
 from .plan import Plan, Stage, Step, make_plan
-from .store_access import GrantAccess
-from .store_keys import AwaitLeader, KeyWrite, PutKeys
+from .store_keys import AwaitLeader, GrantAccess, KeyWrite, PutKeys
 from .store_program import MoveStore, RemoveService, RunService, StartService
 from .store_restore import RestoreKeys, RestoreStore
 from .swarm import (
@@ -57,5 +56,4 @@ from .swarm import (
     TakeOverSwarm,
 )
 from .swarm_secrets import ChangeAutolock, RenewCa, RenewJoinTokens, RenewUnlockKey, UnlockSwarm
-from .tuning import TuneLink
 from .tunnel import ClosePorts, InstallTunnel, RemoveTunnel

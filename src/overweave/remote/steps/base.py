@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import ClassVar
 
 from overweave.core.command import Change
+from overweave.core.errors import CommandFailed, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.remote.undo import UndoRecord
 
@@ -77,8 +78,29 @@ class MeshStep(BaseStep):
 
 
 def no_undo(reason: str) -> Callable[[HostStep], None]:
-    """``undo = no_undo("why not")`` in the class of a step that is never rolled back."""
+    """``undo = no_undo("why not")`` in the class of a step that is never rolled back, or in a base class
+    of several."""
     return lambda step: None
+
+
+class Removal(HostStep):
+    undo = no_undo("the next run goes on with the removal")
+
+
+class Repair(HostStep):
+    undo = no_undo("nobody wants the fault back")
+
+
+class MoveStep(HostStep):
+    undo = no_undo("the same command goes on with the move")
+
+
+class QuorumChange(HostStep):
+    undo = no_undo("a host that rolled back alone would split the quorum")
+
+
+class SwarmChange(HostStep):
+    undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
 
 
 SHOWN = 3
@@ -89,3 +111,8 @@ def some(names: Iterable[str]) -> str:
     listed = list(names)
     more = f" and {len(listed) - SHOWN} more" if len(listed) > SHOWN else ""
     return ", ".join(listed[:SHOWN]) + more
+
+
+def does_not_start(what: str, failed: CommandFailed, host: str, hint: str) -> OverweaveError:
+    lines = "\n".join(f"    {line}" for line in failed.output.splitlines()[-8:])
+    return OverweaveError(f"{what} does not start:\n{lines}", host=host, hint=hint)

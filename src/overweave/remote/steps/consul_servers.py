@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-from typing import ClassVar
 
 from overweave.core.command import change_script
 from overweave.core.errors import CommandFailed, StoreError
@@ -14,8 +13,8 @@ from overweave.core.store_protocols import ClusterStore
 from overweave.remote import consul_version
 from overweave.remote.facts.store import consul as store_facts
 
-from .base import HostStep, no_undo
-from .context import StepContext
+from .base import HostStep, QuorumChange, Removal, no_undo
+from .context import StepContext, tolerant
 from .etcd_servers import RemoveServer
 from .store_program import StopsStore, forget, recover, refuse_dying
 from .store_restore import agents_known
@@ -35,7 +34,7 @@ FORGET_SECONDS = 30.0
 
 
 @frozen
-class AwaitAgent(HostStep):
+class AwaitAgent(QuorumChange):
     """Wait until the store's agent on a host has joined the servers. If it ``votes``, wait until raft counts
     its vote and it has caught up with them. ``others`` are hosts with servers."""
 
@@ -69,11 +68,9 @@ class AwaitAgent(HostStep):
 
         world.wait_out(problem, seconds, f"see `{world.logs}` on the host", longest=0.5)
 
-    undo = no_undo("a host that went back alone would split the quorum")
-
 
 @frozen
-class RetireServer(HostStep):
+class RetireServer(QuorumChange):
     """Make a host's server leave the quorum, stop it, and delete its copy of the store.
 
     ``id`` is its id in raft, "" if raft does not know it. ``name`` is its agent's. ``others`` are hosts with
@@ -96,17 +93,11 @@ class RetireServer(HostStep):
             world.do(self.host, stop)
             return
 
-        def leave() -> None:
-            with contextlib.suppress(StoreError):
-                world.consul(self.host).leave()
-
         def stop_when_gone() -> None:
             _await_departure(self, world)
             world.do(self.host, stop)
 
-        world.each((leave, stop_when_gone), lambda act: act())
-
-    undo = no_undo("a host that went back alone would split the quorum")
+        world.each((tolerant(lambda: world.consul(self.host).leave()), stop_when_gone), lambda act: act())
 
 
 @frozen
@@ -119,11 +110,11 @@ class RemovePeer(RemoveServer):
 
 
 @frozen
-class ForgetQuorum(StopsStore):
+class ForgetQuorum(QuorumChange, StopsStore):
     """Stop a server and delete its copy of the store, so that it can't vote in an old quorum."""
 
     run_as: str = CONTAINER
-    destructive: ClassVar[bool] = True
+    destructive = True
 
     def __str__(self) -> str:
         return "stop its server, and delete its copy of the store"
@@ -131,18 +122,16 @@ class ForgetQuorum(StopsStore):
     def run(self, world: StepContext) -> None:
         world.do(self.host, forget(self.run_as))
 
-    undo = no_undo("a host that went back alone would split the quorum")
-
 
 @frozen
-class RecoverQuorum(StopsStore):
+class RecoverQuorum(QuorumChange, StopsStore):
     """Make a server that has lost its quorum the only voter. ``id`` is its id in raft, and ``address``
     includes the port."""
 
     id: str
     address: str
     run_as: str = CONTAINER
-    destructive: ClassVar[bool] = True
+    destructive = True
 
     def __str__(self) -> str:
         return "restart its server as the only voter (raft/peers.json)"
@@ -150,8 +139,6 @@ class RecoverQuorum(StopsStore):
     def run(self, world: StepContext) -> None:
         peers = json.dumps([{"id": self.id, "address": self.address, "non_voter": False}])
         world.do(self.host, recover(self.run_as, peers.encode()))
-
-    undo = no_undo("a host that went back alone would split the quorum")
 
 
 @frozen
@@ -179,13 +166,13 @@ class CheckVersion(HostStep):
 
 
 @frozen
-class ForgetAgent(HostStep):
+class ForgetAgent(Removal):
     """Remove the agent of a host that is gone from the store's gossip and catalog. ``host`` is any that runs
     the store. ``server`` is the agent's id in raft, "" if it has none: it is removed from there first."""
 
     agent: str
     server: str = ""
-    destructive: ClassVar[bool] = True
+    destructive = True
 
     def __str__(self) -> str:
         what = "server" if self.server else "agent"
@@ -201,21 +188,12 @@ class ForgetAgent(HostStep):
             store.force_leave(self.agent)
 
         def gone() -> bool:
-            # A leader that changes in between answers the next time.
-            with contextlib.suppress(StoreError):
-                known = {member.name for member in store_facts.members(store) if not member.gone}
-                known |= {node.name for node in store_facts.nodes(store)}
-                return self.agent not in known
-            return False
+            known = {member.name for member in store_facts.members(store) if not member.gone}
+            return self.agent not in known | {node.name for node in store_facts.nodes(store)}
 
-        world.wait(
-            gone,
-            FORGET_SECONDS,
-            f"the store still lists its agent {self.agent}",
-            hint="does that host still run? `fab store-status` shows it",
-        )
-
-    undo = no_undo("the next run goes on with the removal")
+        hint = "does that host still run? `fab store-status` shows it"
+        # A leader that changes in between answers the next time.
+        world.wait(tolerant(gone), FORGET_SECONDS, f"the store still lists its agent {self.agent}", hint)
 
 
 def _missing(step: AwaitAgent, store: ClusterStore, agent: store_facts.Agent, target: int) -> str:
@@ -260,13 +238,8 @@ def _await_departure(step: RetireServer, world: StepContext) -> None:
                 return not (is_peer or is_alive)
         return False
 
-    world.wait(
-        gone,
-        GONE_SECONDS,
-        "the other servers still list this one",
-        hint="`fab store-status` shows who votes",
-        longest=0.3,
-    )
+    hint = "`fab store-status` shows who votes"
+    world.wait(gone, GONE_SECONDS, "the other servers still list this one", hint, longest=0.3)
 
 
 def _remove_from(store: ClusterStore, step: RemovePeer | RetireServer) -> None:

@@ -6,7 +6,7 @@ import contextlib
 import shlex
 from collections.abc import Mapping
 from dataclasses import field
-from typing import Any, ClassVar
+from typing import Any
 
 from overweave.core.command import Change, change
 from overweave.core.errors import EngineError
@@ -15,9 +15,8 @@ from overweave.core.protocols import unless_gone
 from overweave.remote.facts import boot_unit
 from overweave.remote.undo import UndoRecord, bring_back, call, container_aside, if_exists
 
-from .base import HostStep, no_undo
+from .base import HostStep, MoveStep, Removal
 from .context import StepContext
-from .engine_retry import retry
 
 NAME_TAKEN = "endpoint with name"
 """The engine's error goes on: "… already exists in network …"."""
@@ -68,7 +67,7 @@ class RunContainer(HostStep):
 
         if self.replace:
             engine.remove_container(self.name)
-        retry(create_and_start, world, also=(NAME_TAKEN,))
+        world.retry(create_and_start, also=(NAME_TAKEN,))
 
     def undo(self) -> UndoRecord:
         if self.replace:
@@ -97,7 +96,7 @@ class StartContainer(HostStep):
 
 
 @frozen
-class StopContainers(HostStep):
+class StopContainers(MoveStep):
     """Stop containers in parallel."""
 
     names: tuple[str, ...]
@@ -113,11 +112,9 @@ class StopContainers(HostStep):
         engine = world.engine(self.host)
         world.each(self.names, lambda name: unless_gone(engine.stop_container, name))
 
-    undo = no_undo("the same command goes on with the move")
-
 
 @frozen
-class RewireContainer(HostStep):
+class RewireContainer(MoveStep):
     """Disconnect a stopped container from networks that its engine may no longer know, and connect it to
     others, all by name. ``join`` has the settings on each, as in ``EndpointConfig``."""
 
@@ -146,11 +143,9 @@ class RewireContainer(HostStep):
             if network not in connected or network in self.leave:
                 engine.connect(network, self.container, settings)
 
-    undo = no_undo("the same command goes on with the move")
-
 
 @frozen
-class StartContainers(HostStep):
+class StartContainers(MoveStep):
     """Start containers in parallel. Those that already run are left alone."""
 
     names: tuple[str, ...]
@@ -163,17 +158,15 @@ class StartContainers(HostStep):
         engine = world.engine(self.host)
 
         def start(name: str) -> None:
-            retry(lambda: unless_gone(engine.start_container, name), world)
+            world.retry(lambda: unless_gone(engine.start_container, name))
 
         world.each(self.names, start)
 
-    undo = no_undo("the same command goes on with the move")
-
 
 @frozen
-class RemoveContainer(HostStep):
+class RemoveContainer(Removal):
     name: str
-    destructive: ClassVar[bool] = True
+    destructive = True
 
     def __str__(self) -> str:
         return f"remove container {self.name}"
@@ -185,13 +178,11 @@ class RemoveContainer(HostStep):
     def run(self, world: StepContext) -> None:
         world.engine(self.host).remove_container(self.name)
 
-    undo = no_undo("the next run goes on with the removal")
-
 
 @frozen
-class RemoveVolume(HostStep):
+class RemoveVolume(Removal):
     name: str
-    destructive: ClassVar[bool] = True
+    destructive = True
 
     def __str__(self) -> str:
         return f"remove volume {self.name}"
@@ -199,11 +190,9 @@ class RemoveVolume(HostStep):
     def run(self, world: StepContext) -> None:
         unless_gone(world.engine(self.host).remove_volume, self.name)
 
-    undo = no_undo("the next run goes on with the removal")
-
 
 @frozen
-class FinishBoot(HostStep):
+class FinishBoot(MoveStep):
     """Run the boot unit again, in the background."""
 
     def __str__(self) -> str:
@@ -211,5 +200,3 @@ class FinishBoot(HostStep):
 
     def run(self, world: StepContext) -> None:
         world.do(self.host, change("systemctl", "--no-block", "restart", boot_unit.UNIT))
-
-    undo = no_undo("the same command goes on with the move")

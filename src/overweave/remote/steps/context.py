@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TypeVar, cast
 
 from overweave.core.command import Change, Result
-from overweave.core.errors import DeadlineExceeded, OverweaveError
+from overweave.core.errors import DeadlineExceeded, EngineError, OverweaveError, StoreError
 from overweave.core.model import Store
 from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import Clock, Engine, Progress, Recorder, Writer, unrecorded
@@ -17,6 +18,7 @@ from overweave.remote.audit import Audit, Silent
 
 K = TypeVar("K")
 V = TypeVar("V")
+RETRY_SECONDS = 5.0
 
 
 @dataclass
@@ -71,6 +73,61 @@ class StepContext:
         except DeadlineExceeded as e:
             raise DeadlineExceeded(last or e.message, hint=hint) from e
 
+    def retry(self, act: Callable[[], object], *, also: Sequence[str] = ()) -> None:
+        """Call ``act`` until it succeeds, for some seconds. It is repeated after an internal error of the
+        engine (status 500), and after an error that has one of the words in ``also``.
+
+        An engine with a stuck thread (see `anchor`) reaches its store at one try and not at the next. An
+        engine in a swarm gives up after 20 s if no manager attaches the container in time, as happens on a
+        busy machine with a manager that was just promoted ("context deadline exceeded"). So there are always
+        at least two tries.
+        """
+        tries = 0
+
+        def attempt() -> bool:
+            nonlocal tries
+            tries += 1
+            act()
+            return True
+
+        def temporary(error: EngineError) -> bool:
+            return error.status == 500 or any(words in error.message for words in also)
+
+        try:
+            self.wait_despite(temporary, attempt, RETRY_SECONDS, interval=0.2)
+        except EngineError as e:
+            if tries > 1 or not temporary(e):
+                raise
+            act()
+
+    def wait_despite(
+        self,
+        temporary: Callable[[EngineError], bool],
+        condition: Callable[[], bool],
+        seconds: float,
+        what: str = "",
+        hint: str = "",
+        interval: float = 0.05,
+    ) -> None:
+        """As `wait`. A temporary error is raised only if the last try ends with it."""
+        error: EngineError | None = None
+
+        def holds() -> bool:
+            nonlocal error
+            try:
+                error = None
+                return condition()
+            except EngineError as e:
+                if not temporary(e):
+                    raise
+                error = e
+                return False
+
+        try:
+            self.wait(holds, seconds, what, hint, interval=interval)
+        except DeadlineExceeded as e:
+            raise error or e from None
+
     def engine(self, host: str) -> Engine:
         return self.writers[host].engine
 
@@ -85,3 +142,14 @@ class StepContext:
     def etcd(self, host: str) -> EtcdStore:
         """The store as etcd, through a host."""
         return cast(EtcdStore, self.at(host))
+
+
+def tolerant(ask: Callable[[], V]) -> Callable[[], V | None]:
+    """``ask`` as a condition to wait for, which does not hold while the store does not answer."""
+
+    def condition() -> V | None:
+        with suppress(StoreError):
+            return ask()
+        return None
+
+    return condition

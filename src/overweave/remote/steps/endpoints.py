@@ -6,15 +6,9 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import field
 from ipaddress import IPv4Network
-from typing import Any, ClassVar
+from typing import Any
 
-from overweave.core.errors import (
-    EngineError,
-    Interrupted,
-    OverweaveError,
-    Refused,
-    StoreError,
-)
+from overweave.core.errors import EngineError, Interrupted, OverweaveError, Refused, StoreError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Engine, unless_gone
 from overweave.remote.facts.store import address_mask
@@ -22,9 +16,8 @@ from overweave.remote.facts.store.records import ENDPOINTS
 from overweave.remote.facts.swarm.migration import kept
 from overweave.remote.undo import UndoRecord
 
-from .base import HostStep, no_undo, some
+from .base import HostStep, MoveStep, Removal, Repair, no_undo, some
 from .context import StepContext
-from .engine_retry import retry
 
 MASK_SECONDS = 5.0
 """How long to try to change a subnet's address mask while engines write to it."""
@@ -34,7 +27,7 @@ NOT_CONNECTED = "is not connected to"
 
 
 @frozen
-class ReconnectContainer(HostStep):
+class ReconnectContainer(MoveStep):
     """Connect a container to a network that it has lost, with the ``settings`` that it had there."""
 
     container: str
@@ -50,33 +43,29 @@ class ReconnectContainer(HostStep):
         if unless_gone(engine.container, self.container) is None:
             return
         try:
-            retry(lambda: _connect(engine, self.network, self.container, self.settings), world, also=UNKNOWN)
+            world.retry(lambda: _connect(engine, self.network, self.container, self.settings), also=UNKNOWN)
         except EngineError as e:
             anywhere = {key: value for key, value in self.settings.items() if key != "IPAMConfig"}
             command = _connect_command(self.network, self.container, anywhere)
             e.hint = f"if its address is taken by now, {command} on the host gives it another"
             raise
 
-    undo = no_undo("the same command goes on with the move")
-
 
 @frozen
-class LeaveNetwork(HostStep):
+class LeaveNetwork(Removal):
     """Disconnect a container, running or not, for good. ``network`` is an id."""
 
     container: str
     network: str
     network_name: str
-    destructive: ClassVar[bool] = True
+    destructive = True
 
     def __str__(self) -> str:
         return f"disconnect container {self.container} from network {self.network_name}"
 
     def run(self, world: StepContext) -> None:
         engine = world.engine(self.host)
-        retry(lambda: _disconnect(engine, self.network, self.container), world)
-
-    undo = no_undo("the next run goes on with the removal")
+        world.retry(lambda: _disconnect(engine, self.network, self.container))
 
 
 @frozen
@@ -100,7 +89,7 @@ class ConnectContainer(HostStep):
         settings: dict[str, Any] = {"Aliases": list(self.aliases)} if self.aliases else {}
         if self.address:
             settings["IPAMConfig"] = {"IPv4Address": self.address}
-        retry(lambda: _connect(engine, self.network, self.container, settings), world, also=UNKNOWN)
+        world.retry(lambda: _connect(engine, self.network, self.container, settings), also=UNKNOWN)
 
     def undo(self) -> UndoRecord:
         words = shlex.join(("docker", "network", "disconnect", "-f", self.network, self.container))
@@ -109,7 +98,7 @@ class ConnectContainer(HostStep):
 
 
 @frozen
-class DisconnectEndpoint(HostStep):
+class DisconnectEndpoint(Repair):
     """Remove the record of an endpoint that no host has, and release its address.
 
     ``host`` is any whose engine has no container of that name. ``network`` is an id. ``gone`` is the address
@@ -146,11 +135,9 @@ class DisconnectEndpoint(HostStep):
             )
         unless_gone(engine.disconnect, self.network, self.name)
 
-    undo = no_undo("nobody wants the fault back")
-
 
 @frozen
-class HoldAddresses(HostStep):
+class HoldAddresses(Repair):
     """Mark addresses as taken in the store, so that no other container gets them. ``key`` is the one of the
     subnet's address mask."""
 
@@ -171,9 +158,8 @@ class HoldAddresses(HostStep):
                     raise ValueError("it is gone")
                 mask = address_mask.parse_mask(old)
                 subnet = IPv4Network(self.subnet)
-                new = address_mask.with_taken(
-                    mask, (address_mask.number_of(a, subnet) for a in self.addresses)
-                )
+                numbers = (address_mask.number_of(address, subnet) for address in self.addresses)
+                new = address_mask.with_taken(mask, numbers)
             except ValueError as e:
                 raise StoreError(
                     f"the store can't mark addresses of {self.subnet} as taken: {e}",
@@ -182,8 +168,6 @@ class HoldAddresses(HostStep):
             return new == mask or world.store.swap(self.key, old, address_mask.value_of(new))
 
         world.wait(held, MASK_SECONDS, f"marking addresses of {self.subnet} as taken")
-
-    undo = no_undo("nobody wants the fault back")
 
 
 @frozen
@@ -218,12 +202,12 @@ class RejoinNetwork(HostStep):
         settings = kept(endpoint or {}, str(container["Id"]))
 
         def connect() -> None:
-            retry(lambda: _connect(engine, self.network, self.container, settings), world)
+            world.retry(lambda: _connect(engine, self.network, self.container, settings))
 
         failed: OverweaveError | None = None
         try:
             if self.network_name in networks:
-                retry(lambda: _disconnect(engine, self.network, self.container), world)
+                world.retry(lambda: _disconnect(engine, self.network, self.container))
             try:
                 if self.keep:
                     self.keep.run(world)

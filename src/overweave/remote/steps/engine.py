@@ -19,7 +19,7 @@ from overweave.remote.gossip.exchange import view
 from overweave.remote.lock import do_restarting
 from overweave.remote.undo import UndoRecord
 
-from .base import HostStep, no_undo
+from .base import HostStep, Removal, does_not_start, no_undo
 from .context import StepContext
 from .gossip import GOSSIP_SECONDS
 
@@ -38,7 +38,6 @@ status=$?
 journalctl -u "$1" -o cat -n 8 --no-pager 2>/dev/null
 exit $status
 """
-_START = 'sh "${{0%/*}}/take-back" start {}\n'
 _REMOVE_IMAGE = """\
 # An engine goes on with an upload that was broken off when all of it had arrived.
 n=0
@@ -85,7 +84,7 @@ class RestartEngine(HostStep):
         _restart(writer)
 
     def undo(self) -> UndoRecord:
-        start = _START.format(shlex.join(self.stops)) if self.stops else "true\n"
+        start = f'sh "${{0%/*}}/take-back" start {shlex.join(self.stops)}\n' if self.stops else "true\n"
         return UndoRecord("engine" if self.same else "restart", start)
 
 
@@ -173,7 +172,7 @@ class ProvideImage(HostStep):
 
 
 @frozen
-class RemoveImage(HostStep):
+class RemoveImage(Removal):
     name: str
 
     def __str__(self) -> str:
@@ -181,8 +180,6 @@ class RemoveImage(HostStep):
 
     def run(self, world: StepContext) -> None:
         unless_gone(world.engine(self.host).remove_image, self.name)
-
-    undo = no_undo("the next run goes on with the removal")
 
 
 def _list_containers(stops: tuple[str, ...], deletes: tuple[str, ...]) -> str:
@@ -202,11 +199,8 @@ def _restart(writer: Writer) -> None:
     try:
         do_restarting(writer, change_script(RESTART, UNIT, str(RESTART_SECONDS)))
     except CommandFailed as e:
-        raise OverweaveError(
-            "the engine does not start:\n" + "\n".join(f"    {line}" for line in e.output.splitlines()[-8:]),
-            host=writer.host.name,
-            hint="see `journalctl -u docker` on the host; `fab destroy-overlay` restores its unit",
-        ) from e
+        hint = "see `journalctl -u docker` on the host; `fab destroy-overlay` restores its unit"
+        raise does_not_start("the engine", e, writer.host.name, hint) from e
     finally:
         writer.engine.hang_up()
 

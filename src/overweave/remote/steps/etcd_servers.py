@@ -10,7 +10,7 @@ from overweave.core.store_protocols import EtcdStore
 from overweave.remote.facts.store.etcd import members
 from overweave.remote.stores.etcd import peer_url
 
-from .base import HostStep, no_undo
+from .base import QuorumChange
 from .context import StepContext
 
 SECONDS = 30.0
@@ -19,7 +19,7 @@ Until then it only answers status 500."""
 
 
 @frozen
-class RemoveServer(HostStep):
+class RemoveServer(QuorumChange):
     id: str
     name: str
     address: str
@@ -27,11 +27,9 @@ class RemoveServer(HostStep):
     def __str__(self) -> str:
         return f"remove the server {self.name or '?'} at {self.address} from the quorum"
 
-    undo = no_undo("a host that went back alone would split the quorum")
-
 
 @frozen
-class AddMember(HostStep):
+class AddMember(QuorumChange):
     """Let another host's server join a store in etcd. ``host`` has a server that stays."""
 
     name: str
@@ -47,11 +45,9 @@ class AddMember(HostStep):
 
         _repeat(add, self.host, world)
 
-    undo = no_undo("a host that went back alone would split the quorum")
-
 
 @frozen
-class MoveMember(HostStep):
+class MoveMember(QuorumChange):
     """Give a store in etcd the new address of the server on ``host``. ``via`` has a server that answers."""
 
     via: str
@@ -67,8 +63,6 @@ class MoveMember(HostStep):
                     store.move_member(member.id, peer_url(self.address))
 
         _repeat(move, self.via, world)
-
-    undo = no_undo("a host that went back alone would split the quorum")
 
 
 @frozen

@@ -17,7 +17,7 @@ from overweave.remote.facts.store.service import UNIT
 from overweave.remote.stores.consul import CONTAINER as STORE
 from overweave.remote.undo import ASIDE, UndoRecord, write_back
 
-from .base import HostStep, no_undo
+from .base import HostStep, Removal
 from .context import StepContext
 
 RELOAD = f"""\
@@ -83,6 +83,12 @@ overweave-shim-*)
   }
   ;;
 esac
+"""
+START_TUNING = """\
+since=$(date +%s)
+systemctl start "$1" 2> /dev/null && exit
+journalctl -t "$1" --since "@$since" -o cat -n 4 --no-pager | uniq
+exit 1
 """
 REMOVE_UNIT = """\
 unit=$1 folder=$2
@@ -201,13 +207,12 @@ class WriteSecret(FileStep):
             return None
         # The secret is copied on the host: it must not get into an undo record, nor into this process.
         aside = self.path + ASIDE
-        return change_script(_COPY_ASIDE, self.path, aside), UndoRecord(
-            "settle", f"rm -f {shlex.quote(aside)}\n"
-        )
+        remove = UndoRecord("settle", f"rm -f {shlex.quote(aside)}\n")
+        return change_script(_COPY_ASIDE, self.path, aside), remove
 
 
 @frozen
-class RemoveFile(FileStep):
+class RemoveFile(Removal, FileStep):
     """``with_folder``: remove its folder too, if that is then empty."""
 
     path: str
@@ -218,8 +223,6 @@ class RemoveFile(FileStep):
 
     def change(self) -> Change:
         return change_script(REMOVE, self.path, "yes" if self.with_folder else "")
-
-    undo = no_undo("the next run goes on with the removal")
 
 
 @frozen
@@ -257,7 +260,7 @@ class InstallUnit(FileStep):
 
 
 @frozen
-class RemoveUnit(FileStep):
+class RemoveUnit(Removal, FileStep):
     """Stop and disable a systemd unit, and remove its ``files``, and ``folder`` if that is then empty."""
 
     unit: str
@@ -269,8 +272,6 @@ class RemoveUnit(FileStep):
 
     def change(self) -> Change:
         return change_script(REMOVE_UNIT, self.unit, self.folder, *self.files)
-
-    undo = no_undo("the next run goes on with the removal")
 
 
 def write_file(
@@ -293,3 +294,18 @@ def write_file(
 def _remove_new(path: str, *, with_folder: bool) -> UndoRecord:
     folder = f"rmdir $(dirname {shlex.quote(path)}) 2> /dev/null\n" if with_folder else ""
     return UndoRecord("file", f"rm -f {shlex.join((path, f'{path}.new'))}\n{folder}true\n")
+
+
+@frozen
+class TuneLink(InstallUnit):
+    """Install a unit that runs ``command``, and start it. When it stops, it restores the former settings, so
+    whatever removes a unit also rolls this step back."""
+
+    command: str = ""
+
+    def __str__(self) -> str:
+        return f"run `{self.command}`, now and at each boot ({self.unit})"
+
+    def run(self, world: StepContext) -> None:
+        super().run(world)
+        world.do(self.host, change_script(START_TUNING, self.unit))

@@ -6,7 +6,7 @@ from overweave.core.command import change_script
 from overweave.core.frozen import frozen
 from overweave.remote.facts.namespaces import FOLDER
 
-from .base import HostStep, no_undo, some
+from .base import Repair, some
 from .context import StepContext
 
 REPAIR = """\
@@ -71,7 +71,7 @@ class FdbRepair:
 
 
 @frozen
-class RepairFdb(HostStep):
+class RepairFdb(Repair):
     """Repair the tables of an overlay on a host, in its ``namespace``: ``write`` the right entries of
     containers, and delete wrong neighbour entries (by address) and wrong FDB entries (by MAC and VTEP)."""
 
@@ -104,11 +104,9 @@ class RepairFdb(HostStep):
         stdin = "".join(entries).encode()
         world.do(self.host, change_script(REPAIR, FOLDER, self.namespace, self.device, stdin=stdin))
 
-    undo = no_undo("nobody wants the fault back")
-
 
 @frozen
-class RemoveVxlan(HostStep):
+class RemoveVxlan(Repair):
     """Remove a vxlan device that no engine uses. ``namespace`` is the path of its namespace, "" for the
     host's own. ``with_namespace``: remove that namespace of Docker's, too."""
 
@@ -130,5 +128,3 @@ class RemoveVxlan(HostStep):
         with_namespace = "yes" if self.with_namespace else ""
         words = (self.namespace, self.device, str(self.vni), with_namespace)
         world.do(self.host, change_script(REMOVE, *words))
-
-    undo = no_undo("nobody wants the fault back")

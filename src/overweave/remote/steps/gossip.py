@@ -9,7 +9,7 @@ from overweave.core.frozen import frozen
 from overweave.remote.gossip.events import Left, announce_left
 from overweave.remote.gossip.exchange import PORT
 
-from .base import BaseStep, HostStep, no_undo, some
+from .base import BaseStep, Removal, some
 from .context import StepContext
 
 GOSSIP_SECONDS = 45.0
@@ -59,7 +59,7 @@ class PassGate(BaseStep):
 
 
 @frozen
-class AnnounceLeft(HostStep):
+class AnnounceLeft(Removal):
     """Tell a host's engine, whose gossip is at ``address``, that containers are gone. Their own engine can't:
     it is gone, too."""
 
@@ -72,8 +72,6 @@ class AnnounceLeft(HostStep):
 
     def run(self, world: StepContext) -> None:
         announce_left(lambda: world.writers[self.host].stream(self.address, PORT), self.gone)
-
-    undo = no_undo("the next run goes on with the removal")
 
 
 @frozen

@@ -154,26 +154,24 @@ class ReplaceTunnelKeys(MeshStep):
         return f"replace the tunnel's keys of {some(self.keys)}, host by host"
 
     def run(self, world: StepContext) -> None:
-        for host in self.hosts:
-            _replace_key(host, self, world)
+        def do(at: str, *words: str) -> Result:
+            return world.do(at, change_script(script("tunnel-key.sh"), FOLDER, *words))
+
+        def replace_key(host: str, old: str) -> None:
+            world.progress(host, "a new key for the tunnel")
+            new = _public_key(host, do(host, "make"))
+            peers = [peer for peer, known in self.previous.items() if old in known]
+            world.each(peers, lambda peer: do(peer, "expect", old, new))
+            do(host, "use")
+            world.each(peers, lambda peer: do(peer, "keep", old, new))
+
+        for host, key in self.keys.items():
+            replace_key(host, key)
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
         restore = _OLD_KEY.format(shlex.quote(self.keys[host])) + write_back({PEERS: self.previous[host]})
-        return UndoRecord("last", restore + _NO_SPARE_KEYS + RELOAD_TUNNEL), UndoRecord(
-            "settle", _NO_SPARE_KEYS
-        )
-
-
-def _replace_key(host: str, step: ReplaceTunnelKeys, world: StepContext) -> None:
-    def do(at: str, *words: str) -> Result:
-        return world.do(at, change_script(script("tunnel-key.sh"), FOLDER, *words))
-
-    world.progress(host, "a new key for the tunnel")
-    old, new = step.keys[host], _public_key(host, do(host, "make"))
-    peers = [peer for peer, known in step.previous.items() if old in known]
-    world.each(peers, lambda peer: do(peer, "expect", old, new))
-    do(host, "use")
-    world.each(peers, lambda peer: do(peer, "keep", old, new))
+        on_commit = UndoRecord("settle", _NO_SPARE_KEYS)
+        return UndoRecord("last", restore + _NO_SPARE_KEYS + RELOAD_TUNNEL), on_commit
 
 
 def _public_key(host: str, answer: Result) -> str:

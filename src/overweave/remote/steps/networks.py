@@ -6,12 +6,9 @@ import contextlib
 import shlex
 from collections.abc import Mapping
 from dataclasses import field
-from typing import Any, ClassVar
+from typing import Any
 
-from overweave.core.errors import (
-    DeadlineExceeded,
-    EngineError,
-)
+from overweave.core.errors import DeadlineExceeded, EngineError
 from overweave.core.frozen import frozen
 from overweave.core.printable import visible
 from overweave.core.protocols import Engine, unless_gone
@@ -19,8 +16,7 @@ from overweave.remote.facts.networks import NONE_HERE
 from overweave.remote.undo import UndoRecord, call, network_words
 
 from .base import BaseStep, HostStep
-from .context import StepContext
-from .engine_retry import RETRY_SECONDS, retry
+from .context import RETRY_SECONDS, StepContext
 from .swarm import InitSwarm
 
 GATEWAY_BRIDGE = "docker_gwbridge"
@@ -54,7 +50,7 @@ class CreateNetwork(HostStep):
             listed = scopes()
         # A store that was away comes back with its networks.
         if not listed:
-            retry(lambda: engine.create_network(self.spec), world)
+            world.retry(lambda: engine.create_network(self.spec))
 
     def undo(self) -> UndoRecord:
         return UndoRecord("engine", call(f"remove network {shlex.quote(self.name)}"))
@@ -71,7 +67,7 @@ class RemoveNetwork(HostStep):
 
     name: str
     former: Mapping[str, Any] | None = field(default=None, repr=False)
-    destructive: ClassVar[bool] = True
+    destructive = True
 
     def __str__(self) -> str:
         return f"remove network {self.name}"
@@ -94,7 +90,7 @@ class RemoveNetwork(HostStep):
         try:
             # When 25 engines let go of a network at once, one may be late (2 of 25 teardowns).
             # A swarm needs a moment to release what a worker's container had.
-            retry(remove, world, also=("has active endpoints", "is in use by task"))
+            world.retry(remove, also=("has active endpoints", "is in use by task"))
         except EngineError as e:
             leftovers = [] if e.status == 500 else _leftover_endpoints(engine, self.name)
             if not leftovers:
@@ -102,14 +98,13 @@ class RemoveNetwork(HostStep):
             for name in leftovers:
                 with contextlib.suppress(EngineError):
                     engine.disconnect(self.name, name)
-            retry(remove, world)
+            world.retry(remove)
 
     def undo(self) -> UndoRecord | None:
         if not self.former:
             return None
-        return UndoRecord(
-            "engine", f'sh "${{0%/*}}/take-back" create {shlex.join(network_words(self.former))}\n'
-        )
+        words = shlex.join(network_words(self.former))
+        return UndoRecord("engine", f'sh "${{0%/*}}/take-back" create {words}\n')
 
 
 def _pool(config: Mapping[str, Any]) -> str:

@@ -12,7 +12,7 @@ from overweave.remote.facts.question import ask_all
 from overweave.remote.packages import LIST, Packages, command, last_line
 from overweave.remote.undo import UndoRecord
 
-from .base import HostStep, no_undo
+from .base import HostStep, Removal
 from .context import StepContext
 from .files import write_file
 
@@ -21,9 +21,10 @@ from .files import write_file
 class PackageStep(HostStep):
     manager: str
     packages: tuple[str, ...]
+    listed_in = LIST
 
-    def _packages(self, world: StepContext, listed_in: str = LIST) -> Packages:
-        return Packages(self.manager, world.clock, world.progress, listed_in)
+    def _packages(self, world: StepContext) -> Packages:
+        return Packages(self.manager, world.clock, world.progress, self.listed_in)
 
 
 @frozen
@@ -35,11 +36,12 @@ class InstallPackages(PackageStep):
         self._packages(world).change(world.writers[self.host], "install", self.packages)
 
     def undo(self) -> UndoRecord:
-        return UndoRecord("last", f"{change_script(*command('undo', self.manager, self.packages)).shell()}\n")
+        removal = change_script(*command("undo", self.manager, self.packages, self.listed_in))
+        return UndoRecord("last", f"{removal.shell()}\n")
 
 
 @frozen
-class RemovePackages(PackageStep):
+class RemovePackages(Removal, PackageStep):
     """Remove the packages that `InstallPackages` brought, unless others need them by now."""
 
     def __str__(self) -> str:
@@ -48,12 +50,12 @@ class RemovePackages(PackageStep):
     def run(self, world: StepContext) -> None:
         self._packages(world).change(world.writers[self.host], "remove")
 
-    undo = no_undo("the next run goes on with the removal")
-
 
 @frozen
 class InstallPython(InstallPackages):
     """A failure is only a warning, and leaves a marker on the host: the overlay works without Python."""
+
+    listed_in = python.PACKAGES
 
     def run(self, world: StepContext) -> None:
         if why := self._install(world):
@@ -63,7 +65,7 @@ class InstallPython(InstallPackages):
 
     def _install(self, world: StepContext) -> str:
         """Returns why it failed, or ""."""
-        writer, packages = world.writers[self.host], self._packages(world, python.PACKAGES)
+        writer, packages = world.writers[self.host], self._packages(world)
         # The trial has a time limit, which a mirror that never answers needs.
         if why := packages.why_uninstallable(writer, self.packages):
             return why
@@ -82,13 +84,11 @@ class InstallPython(InstallPackages):
         return why
 
     def undo(self) -> UndoRecord:
-        removal = change_script(*command("undo", self.manager, self.packages, python.PACKAGES))
-        return UndoRecord("last", f"rm -f {python.FAILED}\n{removal.shell()}\n")
+        return UndoRecord("last", f"rm -f {python.FAILED}\n{super().undo().text}")
 
 
 @frozen
 class RemovePython(RemovePackages):
     """Remove the packages that `InstallPython` brought, unless others need them by now."""
 
-    def run(self, world: StepContext) -> None:
-        self._packages(world, python.PACKAGES).change(world.writers[self.host], "remove")
+    listed_in = python.PACKAGES

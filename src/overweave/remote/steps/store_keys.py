@@ -1,4 +1,4 @@
-"""Steps on the store's keys and its leader: the same for Consul and etcd."""
+"""Steps on the store as a whole: its leader, its keys, and who may use it."""
 
 from __future__ import annotations
 
@@ -6,11 +6,13 @@ from dataclasses import field
 
 from overweave.core.errors import StoreError
 from overweave.core.frozen import frozen
+from overweave.remote.facts.credentials import AGENT_RULES, ENGINE_RULES, Credentials
 
-from .base import HostStep, no_undo
-from .context import StepContext
+from .base import HostStep, Repair, no_undo
+from .context import StepContext, tolerant
 
 LEADER_SECONDS = 30.0
+ADMIT_SECONDS = 20.0
 
 
 @frozen
@@ -37,7 +39,7 @@ class KeyWrite:
 
 
 @frozen
-class PutKeys(HostStep):
+class PutKeys(Repair):
     """Write keys of the store in this order, each only if its value has not changed. ``does`` describes that
     in a few words."""
 
@@ -51,13 +53,40 @@ class PutKeys(HostStep):
         """Keys that an interrupted run has written are right and stay: the next run goes on after them."""
         for write in self.writes:
             world.cancel.check()
-            if (
-                not world.store.swap(write.key, write.old, write.new)
-                and world.store.get(write.key) != write.new
-            ):
+            swapped = world.store.swap(write.key, write.old, write.new)
+            if not swapped and world.store.get(write.key) != write.new:
                 raise StoreError(
                     f"somebody else has changed {write.key} in the store in the meantime",
                     hint="run the same command again: it goes on with what is still missing",
                 )
 
-    undo = no_undo("nobody wants the fault back")
+
+@frozen
+class GrantAccess(HostStep):
+    """Give the store the tokens of its agents and of the engines, and encrypt its agents' gossip with the
+    fleet's key."""
+
+    credentials: Credentials = field(repr=False)
+
+    def __str__(self) -> str:
+        return "restrict the store to the fleet's agents and engines"
+
+    def run(self, world: StepContext) -> None:
+        admit(self.credentials, world)
+
+    undo = no_undo("no single host can roll back the store of the whole fleet")
+
+
+def admit(credentials: Credentials, world: StepContext) -> None:
+    """Let agents and engines with these credentials into the store.
+
+    A leader knows the management token only a moment after its election. Raises `DeadlineExceeded` if that
+    takes too long, and `StoreError` if the store refuses.
+    """
+
+    admits = tolerant(lambda: world.consul().admits(credentials.best))
+    what, hint = "the store does not know its management token", f"see `{world.logs}` on its host"
+    world.wait(admits, ADMIT_SECONDS, what, hint, longest=0.1)
+    world.consul().grant("overweave-agent", AGENT_RULES, credentials.agent)
+    world.consul().grant("overweave-engine", ENGINE_RULES, credentials.engine)
+    world.consul().gossip_with(credentials.gossip)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 from dataclasses import field
-from typing import ClassVar
 
 from overweave.core.command import Change, change_script, query_script
 from overweave.core.errors import CommandFailed, OverweaveError
@@ -17,19 +16,17 @@ from overweave.remote.facts.store.service import UNIT, UNIT_FILE
 from overweave.remote.stores.consul import CONFIG, CONTAINER, DATA, SECRETS, VOLUME
 from overweave.remote.undo import UndoRecord, bring_back, container_aside, if_exists
 
-from .base import HostStep, no_undo
+from .base import HostStep, Removal, does_not_start
 from .context import StepContext
 
 MOST_STARTS = 3
 _DOCKER = 'docker() { command docker -H unix:///var/run/docker.sock "$@"; }\n'
-FORGET_CONTAINER = (
-    _DOCKER
-    + """\
-if docker container inspect "$1" > /dev/null 2>&1; then docker stop -t 0 "$1" > /dev/null || exit; fi
+_MOUNTPOINT = """folder=$(docker volume inspect -f '{{.Mountpoint}}' "$2")"""
+FORGET_CONTAINER = f"""\
+{_DOCKER}if docker container inspect "$1" > /dev/null 2>&1; then docker stop -t 0 "$1" > /dev/null || exit; fi
 docker volume inspect "$2" > /dev/null 2>&1 || exit 0
-folder=$(docker volume inspect -f '{{.Mountpoint}}' "$2") && [ "$folder" ] && rm -rf "$folder/raft"
+{_MOUNTPOINT} && [ "$folder" ] && rm -rf "$folder/raft"
 """
-)
 FORGET_SERVICE = """\
 systemctl stop "$1" && rm -rf "$2/raft"
 """
@@ -39,27 +36,20 @@ cat > "$folder/raft/peers.json.new"
 sync "$folder/raft/peers.json.new" 2> /dev/null || true
 mv "$folder/raft/peers.json.new" "$folder/raft/peers.json"
 """
-RECOVER_CONTAINER = (
-    "set -e\n"
-    + _DOCKER
-    + """\
-folder=$(docker volume inspect -f '{{.Mountpoint}}' "$2")
+RECOVER_CONTAINER = f"""\
+set -e
+{_DOCKER}{_MOUNTPOINT}
 test -d "$folder/raft"
 docker stop -t 5 "$1" > /dev/null
+{_PEERS}docker start "$1" > /dev/null
 """
-    + _PEERS
-    + 'docker start "$1" > /dev/null\n'
-)
-RECOVER_SERVICE = (
-    """\
+RECOVER_SERVICE = f"""\
 set -e
 folder=$2
 test -d "$folder/raft"
 systemctl stop "$1"
+{_PEERS}systemctl start "$1"
 """
-    + _PEERS
-    + 'systemctl start "$1"\n'
-)
 RUN = """\
 # A running store is not stopped for settings that Consul refuses.
 said=$(consul validate "$4" "$5" 2>&1) || { printf '%s\\n' "$said"; exit 1; }
@@ -84,11 +74,9 @@ systemctl daemon-reload
 systemctl reset-failed "$1" 2> /dev/null
 true
 """
-TO_SERVICE = (
-    "set -e\n"
-    + _DOCKER
-    + """\
-folder=$(docker volume inspect -f '{{.Mountpoint}}' "$2")
+TO_SERVICE = f"""\
+set -e
+{_DOCKER}{_MOUNTPOINT}
 test -d "$folder"
 rm -rf "$3"
 umask 077
@@ -97,20 +85,16 @@ cp -a "$folder/." "$3/"
 chown -R 0:0 "$3"
 chmod 700 "$3"
 """
-)
-TO_CONTAINER = (
-    "set -e\n"
-    + _DOCKER
-    + """\
-systemctl --quiet disable "$1"
+TO_CONTAINER = f"""\
+set -e
+{_DOCKER}systemctl --quiet disable "$1"
 timeout 60 systemctl stop "$1"
 docker volume create "$2" > /dev/null
-folder=$(docker volume inspect -f '{{.Mountpoint}}' "$2")
+{_MOUNTPOINT}
 test -d "$folder"
 rm -rf "$folder"/*
 cp -a "$3/." "$folder/"
 """
-)
 TAIL_CONTAINER = 'docker -H unix:///var/run/docker.sock logs --tail 5 "$1" 2>&1'
 TAIL_SERVICE = 'journalctl -u "$1" -o cat -n 12 --no-pager 2>&1 | grep -v "^overweave-consul" | tail -n 5'
 STARTS = 'systemctl show -p NRestarts --value "$1"'
@@ -168,12 +152,8 @@ class RunService(HostStep):
         try:
             writer.do(change_script(RUN, self.unit, self.path, self.content, CONFIG, SECRETS))
         except CommandFailed as e:
-            raise OverweaveError(
-                "the store does not start:\n"
-                + "\n".join(f"    {line}" for line in e.output.splitlines()[-8:]),
-                host=writer.host.name,
-                hint=f"correct `store: options:`; `journalctl -u {self.unit}` on the host shows more",
-            ) from e
+            hint = f"correct `store: options:`; `journalctl -u {self.unit}` on the host shows more"
+            raise does_not_start("the store", e, writer.host.name, hint) from e
 
     def undo(self) -> UndoRecord:
         if not self.previous:
@@ -199,21 +179,19 @@ class StartService(HostStep):
 
 
 @frozen
-class RemoveService(StopsStore):
+class RemoveService(Removal, StopsStore):
     """Stop the store's service on a host, and remove its unit and its ``data``."""
 
     unit: str
     path: str
     data: str
-    destructive: ClassVar[bool] = True
+    destructive = True
 
     def __str__(self) -> str:
         return f"remove service {self.unit}, and its data"
 
     def run(self, world: StepContext) -> None:
         world.do(self.host, change_script(REMOVE, self.unit, self.path, self.data))
-
-    undo = no_undo("the next run goes on with the removal")
 
 
 @frozen

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import field
-from typing import ClassVar
 
 from overweave.core.errors import ConnectionProblem, DeadlineExceeded, StoreError
 from overweave.core.frozen import frozen
@@ -16,8 +15,7 @@ from overweave.remote.facts.store.records import ENDPOINTS, NETWORKS, NODES, OVE
 
 from .base import HostStep, no_undo
 from .context import StepContext
-from .store_access import admit
-from .store_keys import LEADER_SECONDS, KeyWrite
+from .store_keys import LEADER_SECONDS, KeyWrite, admit
 
 ROUNDS = 5
 REGISTERED_SECONDS = 45.0
@@ -29,7 +27,7 @@ class Restore(HostStep):
     """``label`` describes the backup."""
 
     label: str
-    destructive: ClassVar[bool] = True
+    destructive = True
 
     def __str__(self) -> str:
         return f"replace all data in the store with the backup {self.label}"

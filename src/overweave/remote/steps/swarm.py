@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Mapping
-from typing import ClassVar
 
 from overweave.core.errors import DeadlineExceeded, EngineError
 from overweave.core.frozen import frozen
@@ -16,9 +15,8 @@ from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.facts.swarm.records import INGRESS
 from overweave.remote.undo import UndoRecord, call
 
-from .base import HostStep, no_undo, some
+from .base import HostStep, MoveStep, QuorumChange, Removal, SwarmChange, some
 from .context import StepContext
-from .engine_retry import retry, wait_despite
 
 SECONDS = 30.0
 """An engine answers that a join has timed out after 20 s, and goes on joining in the background."""
@@ -46,7 +44,7 @@ class InitSwarm(HostStep):
 
 
 @frozen
-class ResizeIngress(HostStep):
+class ResizeIngress(SwarmChange):
     """``host`` is the only manager of a new swarm. ``mtu`` is the underlay's: engines take 1500 by
     themselves."""
 
@@ -63,7 +61,7 @@ class ResizeIngress(HostStep):
 
         # Both happen in the background.
         world.wait(is_there, SECONDS, "ingress network")
-        retry(lambda: unless_gone(engine.remove_network, INGRESS), world)
+        world.retry(lambda: unless_gone(engine.remove_network, INGRESS))
         world.wait(lambda: not is_there(), SECONDS, "end of ingress network")
         spec = {
             "Name": INGRESS,
@@ -72,9 +70,7 @@ class ResizeIngress(HostStep):
             "IPAM": {"Driver": "default", "Config": []},
             "Options": {MTU_OPTION: str(self.mtu)},
         }
-        retry(lambda: engine.create_network(spec), world, also=("already present", "already exists"))
-
-    undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
+        world.retry(lambda: engine.create_network(spec), also=("already present", "already exists"))
 
 
 @frozen
@@ -133,7 +129,7 @@ class JoinSwarm(HostStep):
 
 
 @frozen
-class ChangeRole(HostStep):
+class ChangeRole(SwarmChange):
     """``host`` is a manager's, and ``node`` the id of the node that it promotes or demotes."""
 
     node: str
@@ -159,13 +155,11 @@ class ChangeRole(HostStep):
             return False
 
         what, hint = f"{self.name} is not a {role} yet", "see `docker node ls` on a manager"
-        wait_despite(lambda e: e.status == 503, changed, world, SECONDS, what, hint)
-
-    undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
+        world.wait_despite(lambda e: e.status == 503, changed, SECONDS, what, hint)
 
 
 @frozen
-class LabelNode(HostStep):
+class LabelNode(MoveStep):
     """Give the node of ``host`` these labels. ``via`` is a manager's host."""
 
     via: str
@@ -183,14 +177,12 @@ class LabelNode(HostStep):
                 raise EngineError(f"{self.via} does not list its node", hint="run the same command again")
             manager.change_node(id_, node.version, {**node.spec, "Labels": dict(self.labels)})
 
-        retry(label, world, also=("out of sequence", "does not list"))
-
-    undo = no_undo("the same command goes on with the move")
+        world.retry(label, also=("out of sequence", "does not list"))
 
 
 @frozen
-class LeaveSwarm(HostStep):
-    destructive: ClassVar[bool] = True
+class LeaveSwarm(Removal):
+    destructive = True
 
     def __str__(self) -> str:
         return "leave the swarm"
@@ -204,18 +196,16 @@ class LeaveSwarm(HostStep):
             world.engine(self.host).leave_swarm()
             return True
 
-        wait_despite(lambda e: "deadline exceeded" in e.message, leave, world, LEAVE_SECONDS, interval=1.0)
-
-    undo = no_undo("the next run goes on with the removal")
+        world.wait_despite(lambda e: "deadline exceeded" in e.message, leave, LEAVE_SECONDS, interval=1.0)
 
 
 @frozen
-class RemoveNode(HostStep):
+class RemoveNode(Removal):
     """``host`` is a manager's."""
 
     node: str
     name: str
-    destructive: ClassVar[bool] = True
+    destructive = True
 
     def __str__(self) -> str:
         return f"remove the node {self.name} ({self.node[:12]}) from the swarm"
@@ -223,17 +213,15 @@ class RemoveNode(HostStep):
     def run(self, world: StepContext) -> None:
         world.engine(self.host).remove_node(self.node)
 
-    undo = no_undo("the next run goes on with the removal")
-
 
 @frozen
-class TakeOverSwarm(HostStep):
+class TakeOverSwarm(QuorumChange):
     """``host`` is a manager's whose swarm has lost its leader. It keeps its addresses and its port."""
 
     address: str
     port: int = MANAGER_PORT
     data_path: str = ""
-    destructive: ClassVar[bool] = True
+    destructive = True
 
     def __str__(self) -> str:
         return "make its engine the only manager of the swarm (--force-new-cluster)"
@@ -258,8 +246,6 @@ class TakeOverSwarm(HostStep):
             "the engine has not become the leader of its swarm",
             hint="see `journalctl -u docker` on the host, then run the same command again to go on",
         )
-
-    undo = no_undo("a host that went back alone would split the quorum")
 
 
 def gather_if_led(engine: Engine) -> swarm.SwarmFacts | None:

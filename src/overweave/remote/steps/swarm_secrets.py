@@ -14,7 +14,7 @@ from overweave.remote.facts import boot_unit
 from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.facts.swarm.nodes import Cluster, SwarmFacts
 
-from .base import HostStep, no_undo, some
+from .base import HostStep, SwarmChange, no_undo, some
 from .context import StepContext
 from .swarm import SECONDS, gather_if_led, unless_outdated
 
@@ -25,9 +25,15 @@ CA_SECONDS = 120.0
 """Managers renew the certificates of 30 nodes at a time, and check every 3 s (swarmkit)."""
 
 
+class Renewal(HostStep):
+    """``host`` is a manager's."""
+
+    undo = no_undo("the former secret is no longer trusted")
+
+
 @frozen
-class RenewCa(HostStep):
-    """``host`` is a manager's, in a swarm of so many ``nodes``."""
+class RenewCa(Renewal):
+    """The swarm has so many ``nodes``."""
 
     nodes: int
 
@@ -67,24 +73,18 @@ class RenewCa(HostStep):
             "remove nodes that are gone for good with `docker node rm` on a manager",
         )
 
-    undo = no_undo("the former secret is no longer trusted")
-
 
 @frozen
-class RenewJoinTokens(HostStep):
-    """``host`` is a manager's."""
-
+class RenewJoinTokens(Renewal):
     def __str__(self) -> str:
         return "renew the swarm's join tokens"
 
     def run(self, world: StepContext) -> None:
         _change(world.engine(self.host), lambda cluster: dict(cluster.spec), world, join_tokens=True)
 
-    undo = no_undo("the former secret is no longer trusted")
-
 
 @frozen
-class ChangeAutolock(HostStep):
+class ChangeAutolock(SwarmChange):
     """``host`` is a manager's. ``on``: all managers wait for the unlock key when they start."""
 
     on: bool
@@ -97,24 +97,18 @@ class ChangeAutolock(HostStep):
     def run(self, world: StepContext) -> None:
         _change(world.engine(self.host), lambda cluster: _with_autolock(cluster, on=self.on), world)
 
-    undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
-
 
 @frozen
-class RenewUnlockKey(HostStep):
-    """``host`` is a manager's."""
-
+class RenewUnlockKey(Renewal):
     def __str__(self) -> str:
         return "renew the swarm's unlock key"
 
     def run(self, world: StepContext) -> None:
         _change(world.engine(self.host), lambda cluster: dict(cluster.spec), world, unlock_key=True)
 
-    undo = no_undo("the former secret is no longer trusted")
-
 
 @frozen
-class UnlockSwarm(HostStep):
+class UnlockSwarm(SwarmChange):
     """Unlock a manager with a saved ``key``, or with the key of the manager on the host ``via``, which is
     asked for it only when this step runs."""
 
@@ -142,8 +136,6 @@ class UnlockSwarm(HostStep):
         # By now Docker has given up starting its containers on the swarm's networks, and our unit may
         # have, too.
         world.do(self.host, change_script(FINISH, boot_unit.UNIT))
-
-    undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
 
 
 def _with_autolock(cluster: Cluster, *, on: bool) -> Mapping[str, Json]:

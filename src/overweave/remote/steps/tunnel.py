@@ -13,7 +13,7 @@ from overweave.remote.facts.tunnel import CLOSED, CONFIG, FOLDER, GUARD, GUARD_U
 from overweave.remote.facts.tunnel_files import parse_settings
 from overweave.remote.undo import UndoRecord, write_back
 
-from .base import HostStep, no_undo, some
+from .base import HostStep, Removal, some
 from .context import StepContext
 from .files import ENABLE_UNIT
 
@@ -73,7 +73,7 @@ class InstallTunnel(HostStep):
 
 
 @frozen
-class RemoveTunnel(HostStep):
+class RemoveTunnel(Removal):
     """Remove the unit of the tunnel, with its keys."""
 
     def __str__(self) -> str:
@@ -81,8 +81,6 @@ class RemoveTunnel(HostStep):
 
     def run(self, world: StepContext) -> None:
         world.do(self.host, change_script(script("tunnel-remove.sh"), UNIT, FOLDER))
-
-    undo = no_undo("the next run goes on with the removal")
 
 
 @frozen

@@ -29,7 +29,7 @@ from overweave.remote.steps import (
     StopContainers,
 )
 from overweave.remote.steps.containers import NO_PROGRAM
-from overweave.remote.steps.engine_retry import RETRY_SECONDS
+from overweave.remote.steps.context import RETRY_SECONDS
 
 SEE = "\n  -> see `journalctl -u docker` on the host"
 RUN = RunContainer("a", "why", "web", {"Image": "x:1", "HostConfig": {"NetworkMode": "n"}})
