@@ -38,7 +38,7 @@ def running(writer: Writer, known: Collection[str]) -> tuple[RunningContainer, .
     return tuple(sorted(found, key=lambda ran: ran.started))
 
 
-def start_again(host: str, ran: Iterable[RunningContainer], world: StepContext) -> dict[str, str]:
+def start_again(host: str, ran: Iterable[RunningContainer], context: StepContext) -> dict[str, str]:
     """Start the containers that the engine has not started. Returns those that still don't run, with the
     engine's reasons.
 
@@ -49,19 +49,19 @@ def start_again(host: str, ran: Iterable[RunningContainer], world: StepContext) 
     def all_run() -> bool:
         for container, why in tuple(left.items()):
             try:
-                _start(container, host, world, again=bool(why))
+                _start(container, host, context, again=bool(why))
                 del left[container]
             except EngineError as e:
                 left[container] = e.message.removeprefix(f"starting container {container.name}: ")
         return not left
 
     with contextlib.suppress(DeadlineExceeded):
-        world.wait(all_run, SECONDS, interval=0.2)
+        context.wait(all_run, SECONDS, interval=0.2)
     return {container.name: why for container, why in left.items()}
 
 
-def _start(ran: RunningContainer, host: str, world: StepContext, *, again: bool) -> None:
-    writer = world.writers[host]
+def _start(ran: RunningContainer, host: str, context: StepContext, *, again: bool) -> None:
+    writer = context.writers[host]
     container = unless_gone(writer.engine.container, ran.name)
     if container is None:  # it removed itself when it stopped
         return
@@ -70,7 +70,7 @@ def _start(ran: RunningContainer, host: str, world: StepContext, *, again: bool)
         if ran.started and state.get("StartedAt") != ran.started:  # it has run since, and ended by itself
             return
         if not again:
-            world.progress(host, f"start container {ran.name}, which ran before")
+            context.progress(host, f"start container {ran.name}, which ran before")
         writer.engine.start_container(ran.name)
     if ran.paused and not state.get("Paused"):
         writer.do(change_script(_PAUSE, ran.name))

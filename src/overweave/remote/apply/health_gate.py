@@ -26,7 +26,7 @@ _SHOW = query("systemctl", "show", "-p", "ActiveState,NRestarts,MainPID", UNIT)
 
 
 def pass_gate(
-    step: PassGate, world: StepContext, ran: Mapping[str, Iterable[RunningContainer]]
+    step: PassGate, context: StepContext, ran: Mapping[str, Iterable[RunningContainer]]
 ) -> list[tuple[str, ...]]:
     """Wait until all hosts of a gate work. Returns the groups into which the gossip was split. ``ran`` has
     the containers that ran on each host when its engine restarted: they are started again.
@@ -35,29 +35,29 @@ def pass_gate(
     """
 
     def start_containers(host: str) -> None:
-        if left := start_again(host, ran.get(host, ()), world):
+        if left := start_again(host, ran.get(host, ()), context):
             if not step.started:
                 raise not_started(host, left)
-            world.unstarted.append(not_started(host, left))
+            context.unstarted.append(not_started(host, left))
 
-    world.each(step.hosts, lambda host: _engine_answers(host, world))
+    context.each(step.hosts, lambda host: _engine_answers(host, context))
     if step.nodes:
-        missing = await_registered(step.nodes, lambda: world.store.keys(NODES), world, REGISTERED_SECONDS)
+        missing = await_registered(step.nodes, lambda: context.store.keys(NODES), context, REGISTERED_SECONDS)
         if who := ", ".join(missing):
             raise DeadlineExceeded(
                 f"{who}: the engine is not registered in the store after {REGISTERED_SECONDS:g} s",
                 hint=f"is the store's port open from {who}? `fab preflight` tests it",
             )
-    islands = join_gossip(step.gossip, world) if step.gossip else []
-    world.each(step.hosts, start_containers)
+    islands = join_gossip(step.gossip, context) if step.gossip else []
+    context.each(step.hosts, start_containers)
     if step.prove:
-        world.prove(step.hosts)
-    world.each(step.hosts, lambda host: _stays_up(host, world))
+        context.prove(step.hosts)
+    context.each(step.hosts, lambda host: _stays_up(host, context))
     return islands
 
 
-def _engine_answers(host: str, world: StepContext) -> None:
-    engine = world.writers[host].engine
+def _engine_answers(host: str, context: StepContext) -> None:
+    engine = context.writers[host].engine
 
     def answers() -> bool:
         try:
@@ -67,21 +67,21 @@ def _engine_answers(host: str, world: StepContext) -> None:
             return False
         return True
 
-    world.wait(answers, REGISTERED_SECONDS, "the engine does not answer", hint=JOURNAL)
+    context.wait(answers, REGISTERED_SECONDS, "the engine does not answer", hint=JOURNAL)
 
 
-def _stays_up(host: str, world: StepContext) -> None:
+def _stays_up(host: str, context: StepContext) -> None:
     runs = ""
-    since = world.clock.monotonic()
+    since = context.clock.monotonic()
 
     def problem() -> str:
         nonlocal runs, since
-        (shown,) = world.writers[host].ask(_SHOW)
+        (shown,) = context.writers[host].ask(_SHOW)
         state = properties(shown.stdout)
         restarts, active = state.get("NRestarts", "0"), state.get("ActiveState") == "active"
         if (pid := state.get("MainPID", "") if active else "") != runs:
-            runs, since = pid, world.clock.monotonic()
-        steady = active and (restarts in ("", "0") or world.clock.monotonic() - since >= STEADY_SECONDS)
+            runs, since = pid, context.clock.monotonic()
+        steady = active and (restarts in ("", "0") or context.clock.monotonic() - since >= STEADY_SECONDS)
         return "" if steady else f"the engine does not stay up; systemd has restarted it {restarts} times"
 
-    world.wait_out(problem, UP_SECONDS, JOURNAL)
+    context.wait_out(problem, UP_SECONDS, JOURNAL)

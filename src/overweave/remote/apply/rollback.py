@@ -15,15 +15,15 @@ from overweave.remote.steps.base import HostStep, MeshStep
 from .fleet_context import Done, StepContext
 
 
-def record_undo(step: HostStep, world: StepContext, done: Done) -> None:
+def record_undo(step: HostStep, context: StepContext, done: Done) -> None:
     """Record on the hosts how to roll a step back, and set aside what it replaces."""
     if elsewhere := step.undo_elsewhere():
         other, its_record = elsewhere
-        world.lock(other)
+        context.lock(other)
         done.uncommitted.add(other)
-        world.do(other, undo.write_record(its_record))
+        context.do(other, undo.write_record(its_record))
     for change in undo_commands(step, done):
-        world.do(step.host, change)
+        context.do(step.host, change)
 
 
 def undo_commands(step: HostStep, done: Done) -> list[Change]:
@@ -38,33 +38,33 @@ def undo_commands(step: HostStep, done: Done) -> list[Change]:
     return changes
 
 
-def record_undo_on_all(step: MeshStep, world: StepContext, done: Done) -> None:
+def record_undo_on_all(step: MeshStep, context: StepContext, done: Done) -> None:
     """As `record_undo`, on every host that the step changes."""
 
     def record_on(host: str) -> None:
         for one in step.undo_on(host):
             done.uncommitted.add(host)
-            world.do(host, undo.write_record(one))
+            context.do(host, undo.write_record(one))
 
-    world.each(step.hosts, record_on)
+    context.each(step.hosts, record_on)
 
 
-def commit(hosts: list[str], world: StepContext, done: Done) -> None:
+def commit(hosts: list[str], context: StepContext, done: Done) -> None:
     """Make the changes of these hosts permanent."""
 
     def forget(host: str) -> None:
         # Without the lock, these records may be another run's.
-        world.lock(host)
-        world.do(host, undo.forget())
+        context.lock(host)
+        context.do(host, undo.forget())
 
-    outcome = each(hosts, forget, cancel=world.cancel)
+    outcome = each(hosts, forget, cancel=context.cancel)
     done.uncommitted -= outcome.values.keys()
     outcome.all()
 
 
-def _causes(error: OverweaveError, world: StepContext, hosts: list[str]) -> list[str]:
+def _causes(error: OverweaveError, context: StepContext, hosts: list[str]) -> list[str]:
     """Known causes in the error itself, and in the hosts' journals since the first change."""
-    logs = each(hosts, lambda host: world.writers[host].ask(SINCE_THE_CHANGE), cancel=world.cancel)
+    logs = each(hosts, lambda host: context.writers[host].ask(SINCE_THE_CHANGE), cancel=context.cancel)
     lines = []
     for host in hosts:
         journal = logs.values[host][0].stdout if host in logs.values else ""
@@ -76,33 +76,33 @@ def _describe(host: str, found: Iterable[Cause]) -> list[str]:
     return [line for cause in found for line in (f"cause on {host}: {cause.text}", f"  -> {cause.remedy}")]
 
 
-def roll_back(error: OverweaveError, world: StepContext, done: Done) -> None:
+def roll_back(error: OverweaveError, context: StepContext, done: Done) -> None:
     """Roll back the changes of all uncommitted hosts. The error gets the causes and their state."""
-    hosts = [host for host in world.writers if host in done.uncommitted]
+    hosts = [host for host in context.writers if host in done.uncommitted]
     if not hosts:
         for problem in error.failures if isinstance(error, FleetError) else (error,):
             error.also += _describe(problem.host, causes(problem.message)[:2]) if problem.host else []
         return
 
     def one(host: str) -> None:
-        world.progress(host, "roll back the changes")
-        started = world.clock.monotonic()
-        writer = world.writers[host]
+        context.progress(host, "roll back the changes")
+        started = context.clock.monotonic()
+        writer = context.writers[host]
         try:
             # A host that this run has lost rolls back by itself, and may be locked by another run.
-            world.lock(host)
+            context.lock(host)
             writer.do(undo.roll_back())
         except OverweaveError as e:
-            world.audit.step(host, "take back", FAILED, world.clock.monotonic() - started, e.message)
+            context.audit.step(host, "take back", FAILED, context.clock.monotonic() - started, e.message)
             raise
         finally:
             writer.engine.hang_up()
-        world.audit.step(host, "take back", ROLLED_BACK, world.clock.monotonic() - started)
+        context.audit.step(host, "take back", ROLLED_BACK, context.clock.monotonic() - started)
 
-    with world.cancel.lifted() as cancelled:
+    with context.cancel.lifted() as cancelled:
         if not cancelled:
-            error.also += _causes(error, world, hosts)
-        outcome = each(hosts, one, cancel=world.cancel)
+            error.also += _causes(error, context, hosts)
+        outcome = each(hosts, one, cancel=context.cancel)
     if outcome.values:
         error.also.append(f"changes rolled back on {', '.join(outcome.values)}")
     for host, e in outcome.errors.items():

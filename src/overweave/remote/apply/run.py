@@ -13,7 +13,7 @@ from .rollback import commit, roll_back
 from .stage import run_stage
 
 
-def apply(plan: Plan, world: StepContext, done: Done | None = None, *, go_on: bool = False) -> Done:
+def apply(plan: Plan, context: StepContext, done: Done | None = None, *, go_on: bool = False) -> Done:
     """Run all steps. Raises the error of the first stage in which a host failed. Later stages then don't run,
     except with ``go_on``. ``done`` is filled even if this raises.
 
@@ -22,17 +22,17 @@ def apply(plan: Plan, world: StepContext, done: Done | None = None, *, go_on: bo
     """
     done = Done() if done is None else done
     failed: list[OverweaveError] = []
-    hosts = list(dict.fromkeys(step.host for step in plan.steps if step.host)) or list(world.writers)
+    hosts = list(dict.fromkeys(step.host for step in plan.steps if step.host)) or list(context.writers)
 
     def begin(host: str) -> None:
-        world.audit.begin(host, plan.digest, [str(step) for step in plan.steps if step.host in (host, "")])
+        context.audit.begin(host, plan.digest, [str(step) for step in plan.steps if step.host in (host, "")])
 
-    world.each(hosts, begin)
+    context.each(hosts, begin)
     outcome = FAILED
     try:
         for stage in plan.stages:
             try:
-                run_stage(stage, world, done)
+                run_stage(stage, context, done)
             except Interrupted:
                 raise
             except OverweaveError as e:
@@ -46,34 +46,34 @@ def apply(plan: Plan, world: StepContext, done: Done | None = None, *, go_on: bo
         removes = any(isinstance(step, RemoveFile) for step in plan.steps)
         commits_all = removes or any(stage.guarded for stage in plan.stages)
         # A host that lets others into its swarm has undo records, but may have no step.
-        commit(list(dict.fromkeys([*(hosts if commits_all else []), *done.uncommitted])), world, done)
-        _start_remaining(world, done)
+        commit(list(dict.fromkeys([*(hosts if commits_all else []), *done.uncommitted])), context, done)
+        _start_remaining(context, done)
         outcome = OK
     except OverweaveError as e:
-        roll_back(e, world, done)
-        _start_remaining(world, done)
+        roll_back(e, context, done)
+        _start_remaining(context, done)
         raise
     except KeyboardInterrupt:
         error = Interrupted("interrupted")
-        world.cancel.set()
-        roll_back(error, world, done)
-        _start_remaining(world, done)
+        context.cancel.set()
+        roll_back(error, context, done)
+        _start_remaining(context, done)
         raise error from None
     finally:
-        with world.cancel.lifted():
-            each(hosts, lambda host: world.audit.end(host, outcome), cancel=world.cancel)
+        with context.cancel.lifted():
+            each(hosts, lambda host: context.audit.end(host, outcome), cancel=context.cancel)
     return done
 
 
-def _start_remaining(world: StepContext, done: Done) -> None:
+def _start_remaining(context: StepContext, done: Done) -> None:
     """Start the containers that ran before an engine restarted without a gate after it."""
 
     def one(host: str) -> None:
-        if left := start_again(host, done.ran[host].values(), world):
-            world.unstarted.append(not_started(host, left))
+        if left := start_again(host, done.ran[host].values(), context):
+            context.unstarted.append(not_started(host, left))
 
-    with world.cancel.lifted():
-        outcome = each([host for host, ran in done.ran.items() if ran], one, cancel=world.cancel)
+    with context.cancel.lifted():
+        outcome = each([host for host, ran in done.ran.items() if ran], one, cancel=context.cancel)
     # The run's own error already names hosts that are out of reach.
-    world.unstarted.extend(e for e in outcome.errors.values() if not isinstance(e, ConnectionProblem))
+    context.unstarted.extend(e for e in outcome.errors.values() if not isinstance(e, ConnectionProblem))
     done.ran.clear()

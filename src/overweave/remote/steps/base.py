@@ -41,7 +41,7 @@ class HostStep(BaseStep):
     """A step that changes its ``host``."""
 
     @abstractmethod
-    def run(self, world: StepContext) -> None: ...
+    def run(self, context: StepContext) -> None: ...
 
     @abstractmethod
     def undo(self) -> UndoRecord | None:
@@ -70,7 +70,7 @@ class MeshStep(BaseStep):
     def hosts(self) -> tuple[str, ...]: ...
 
     @abstractmethod
-    def run(self, world: StepContext) -> None: ...
+    def run(self, context: StepContext) -> None: ...
 
     @abstractmethod
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:

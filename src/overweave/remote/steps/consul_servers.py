@@ -46,10 +46,10 @@ class AwaitAgent(QuorumChange):
             return "wait until its server votes and has caught up with the leader"
         return "wait until its agent has joined the servers"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         # Read first how far the new server must get: a store in use is written to all the time.
-        target = max((_commit_index(world.consul(host)) for host in self.others), default=0)
-        store = world.consul(self.host)
+        target = max((_commit_index(context.consul(host)) for host in self.others), default=0)
+        store = context.consul(self.host)
         seconds = VOTES_SECONDS if self.votes else AGENT_SECONDS
         missing = "its agent does not answer"
 
@@ -58,15 +58,15 @@ class AwaitAgent(QuorumChange):
             try:
                 agent = store_facts.agent(store)
             except StoreError:
-                refuse_dying(world.writers[self.host])
+                refuse_dying(context.writers[self.host])
             else:
                 with contextlib.suppress(StoreError):
                     missing = _missing(self, store, agent, target)
                     if missing == UNKNOWN:
-                        agents_known(self.host, world)
+                        agents_known(self.host, context)
             return missing and f"after {seconds:g} s {missing}"
 
-        world.wait_out(problem, seconds, f"see `{world.logs}` on the host", longest=0.5)
+        context.wait_out(problem, seconds, f"see `{context.logs}` on the host", longest=0.5)
 
 
 @frozen
@@ -85,19 +85,19 @@ class RetireServer(QuorumChange):
     def __str__(self) -> str:
         return "remove its server from the quorum, and delete its copy of the store"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """A server that answers leaves by itself; the others remove one that does not. A server that has left
         runs on for 5 s, for those that still ask it. It is stopped without waiting for that."""
         stop = forget(self.run_as)
         if not self.id:
-            world.do(self.host, stop)
+            context.do(self.host, stop)
             return
 
         def stop_when_gone() -> None:
-            _await_departure(self, world)
-            world.do(self.host, stop)
+            _await_departure(self, context)
+            context.do(self.host, stop)
 
-        world.each((tolerant(lambda: world.consul(self.host).leave()), stop_when_gone), lambda act: act())
+        context.each((tolerant(lambda: context.consul(self.host).leave()), stop_when_gone), lambda act: act())
 
 
 @frozen
@@ -105,8 +105,8 @@ class RemovePeer(RemoveServer):
     """Remove a server from the quorum whose host is gone. ``id`` is its id in raft, ``name`` its agent's, ""
     if unknown. ``host`` has a server that stays."""
 
-    def run(self, world: StepContext) -> None:
-        _remove_from(world.consul(self.host), self)
+    def run(self, context: StepContext) -> None:
+        _remove_from(context.consul(self.host), self)
 
 
 @frozen
@@ -119,8 +119,8 @@ class ForgetQuorum(QuorumChange, StopsStore):
     def __str__(self) -> str:
         return "stop its server, and delete its copy of the store"
 
-    def run(self, world: StepContext) -> None:
-        world.do(self.host, forget(self.run_as))
+    def run(self, context: StepContext) -> None:
+        context.do(self.host, forget(self.run_as))
 
 
 @frozen
@@ -136,9 +136,9 @@ class RecoverQuorum(QuorumChange, StopsStore):
     def __str__(self) -> str:
         return "restart its server as the only voter (raft/peers.json)"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         peers = json.dumps([{"id": self.id, "address": self.address, "non_voter": False}])
-        world.do(self.host, recover(self.run_as, peers.encode()))
+        context.do(self.host, recover(self.run_as, peers.encode()))
 
 
 @frozen
@@ -151,16 +151,16 @@ class CheckVersion(HostStep):
     def __str__(self) -> str:
         return f"check which version {self.image} has"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """Raises `Refused` if the image's version may not follow those that run."""
         output = ""
         with contextlib.suppress(CommandFailed):
-            output = world.do(self.host, change_script(VERSION, self.image)).stdout
+            output = context.do(self.host, change_script(VERSION, self.image)).stdout
         version = consul_version.said(output)
         if refused := consul_version.forbidden(self.running, version):
             refused.message = f"{self.image}: {refused.message}"
             raise refused
-        world.progress(self.host, f"{self.image} is Consul {version}")
+        context.progress(self.host, f"{self.image} is Consul {version}")
 
     undo = no_undo("it changes nothing")
 
@@ -178,10 +178,10 @@ class ForgetAgent(Removal):
         what = "server" if self.server else "agent"
         return f"remove the {what} {self.agent} from the store"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """Remove the agent and wait until the store no longer lists it. Does nothing if that was done before.
         Raises `StoreError` if the store refuses, and `DeadlineExceeded` if it still lists the agent."""
-        store = world.consul()
+        store = context.consul()
         if self.server and any(peer.id == self.server for peer in store_facts.peers(store)):
             store.remove_server(self.server)
         if any(member.name == self.agent and not member.gone for member in store_facts.members(store)):
@@ -193,7 +193,7 @@ class ForgetAgent(Removal):
 
         hint = "does that host still run? `fab store-status` shows it"
         # A leader that changes in between answers the next time.
-        world.wait(tolerant(gone), FORGET_SECONDS, f"the store still lists its agent {self.agent}", hint)
+        context.wait(tolerant(gone), FORGET_SECONDS, f"the store still lists its agent {self.agent}", hint)
 
 
 def _missing(step: AwaitAgent, store: ClusterStore, agent: store_facts.Agent, target: int) -> str:
@@ -222,24 +222,24 @@ def _commit_index(store: ClusterStore) -> int:
     return 0
 
 
-def _await_departure(step: RetireServer, world: StepContext) -> None:
-    since = world.clock.monotonic()
+def _await_departure(step: RetireServer, context: StepContext) -> None:
+    since = context.clock.monotonic()
 
     def gone() -> bool:
         for other in step.others:
             with contextlib.suppress(StoreError):
-                store = world.consul(other)
+                store = context.consul(other)
                 is_peer = any(peer.id == step.id for peer in store_facts.peers(store))
                 is_alive = any(
                     member.name == step.name and member.alive for member in store_facts.members(store)
                 )
-                if (is_peer or is_alive) and world.clock.monotonic() - since > LEAVE_SECONDS:
+                if (is_peer or is_alive) and context.clock.monotonic() - since > LEAVE_SECONDS:
                     _remove_from(store, step)
                 return not (is_peer or is_alive)
         return False
 
     hint = "`fab store-status` shows who votes"
-    world.wait(gone, GONE_SECONDS, "the other servers still list this one", hint, longest=0.3)
+    context.wait(gone, GONE_SECONDS, "the other servers still list this one", hint, longest=0.3)
 
 
 def _remove_from(store: ClusterStore, step: RemovePeer | RetireServer) -> None:

@@ -41,11 +41,11 @@ class RunContainer(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return (self.name,) if self.replace else ()
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """If the start fails, nothing stays: not even its endpoint in the store, which would keep the name
         taken. An endpoint that an earlier container of this name left there, as happens when its engine is
         killed, is removed first (the engine answers 403)."""
-        engine = world.engine(self.host)
+        engine = context.engine(self.host)
 
         def create_and_start() -> None:
             created = False
@@ -67,7 +67,7 @@ class RunContainer(HostStep):
 
         if self.replace:
             engine.remove_container(self.name)
-        world.retry(create_and_start, also=(NAME_TAKEN,))
+        context.retry(create_and_start, also=(NAME_TAKEN,))
 
     def undo(self) -> UndoRecord:
         if self.replace:
@@ -88,8 +88,8 @@ class StartContainer(HostStep):
     def __str__(self) -> str:
         return f"start container {self.name}"
 
-    def run(self, world: StepContext) -> None:
-        world.engine(self.host).start_container(self.name)
+    def run(self, context: StepContext) -> None:
+        context.engine(self.host).start_container(self.name)
 
     def undo(self) -> UndoRecord:
         return UndoRecord("engine", f"docker stop {shlex.quote(self.name)} > /dev/null\n")
@@ -108,9 +108,9 @@ class StopContainers(MoveStep):
     def restarts(self) -> tuple[str, ...]:
         return self.names
 
-    def run(self, world: StepContext) -> None:
-        engine = world.engine(self.host)
-        world.each(self.names, lambda name: unless_gone(engine.stop_container, name))
+    def run(self, context: StepContext) -> None:
+        engine = context.engine(self.host)
+        context.each(self.names, lambda name: unless_gone(engine.stop_container, name))
 
 
 @frozen
@@ -125,11 +125,11 @@ class RewireContainer(MoveStep):
     def __str__(self) -> str:
         return f"connect container {self.container} to the new {', '.join(self.join)}"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """An engine takes a stopped container off a network by name, even if it no longer knows that network.
         It also connects one to a network that it will know only when the container starts (measured with a
         worker, 20.10)."""
-        engine = world.engine(self.host)
+        engine = context.engine(self.host)
         container = unless_gone(engine.container, self.container)
         if container is None:
             return
@@ -153,14 +153,14 @@ class StartContainers(MoveStep):
     def __str__(self) -> str:
         return f"start {', '.join(self.names)}"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """Containers that were removed in the meantime are no error."""
-        engine = world.engine(self.host)
+        engine = context.engine(self.host)
 
         def start(name: str) -> None:
-            world.retry(lambda: unless_gone(engine.start_container, name))
+            context.retry(lambda: unless_gone(engine.start_container, name))
 
-        world.each(self.names, start)
+        context.each(self.names, start)
 
 
 @frozen
@@ -175,8 +175,8 @@ class RemoveContainer(Removal):
     def restarts(self) -> tuple[str, ...]:
         return (self.name,)
 
-    def run(self, world: StepContext) -> None:
-        world.engine(self.host).remove_container(self.name)
+    def run(self, context: StepContext) -> None:
+        context.engine(self.host).remove_container(self.name)
 
 
 @frozen
@@ -187,8 +187,8 @@ class RemoveVolume(Removal):
     def __str__(self) -> str:
         return f"remove volume {self.name}"
 
-    def run(self, world: StepContext) -> None:
-        unless_gone(world.engine(self.host).remove_volume, self.name)
+    def run(self, context: StepContext) -> None:
+        unless_gone(context.engine(self.host).remove_volume, self.name)
 
 
 @frozen
@@ -198,5 +198,5 @@ class FinishBoot(MoveStep):
     def __str__(self) -> str:
         return "start the containers that Docker has given up, as after a boot"
 
-    def run(self, world: StepContext) -> None:
-        world.do(self.host, change("systemctl", "--no-block", "restart", boot_unit.UNIT))
+    def run(self, context: StepContext) -> None:
+        context.do(self.host, change("systemctl", "--no-block", "restart", boot_unit.UNIT))

@@ -37,13 +37,13 @@ class ReconnectContainer(MoveStep):
     def __str__(self) -> str:
         return f"connect {self.container} to {self.network} again"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """No error for a container that was removed in the meantime."""
-        engine = world.engine(self.host)
+        engine = context.engine(self.host)
         if unless_gone(engine.container, self.container) is None:
             return
         try:
-            world.retry(lambda: _connect(engine, self.network, self.container, self.settings), also=UNKNOWN)
+            context.retry(lambda: _connect(engine, self.network, self.container, self.settings), also=UNKNOWN)
         except EngineError as e:
             anywhere = {key: value for key, value in self.settings.items() if key != "IPAMConfig"}
             command = _connect_command(self.network, self.container, anywhere)
@@ -63,9 +63,9 @@ class LeaveNetwork(Removal):
     def __str__(self) -> str:
         return f"disconnect container {self.container} from network {self.network_name}"
 
-    def run(self, world: StepContext) -> None:
-        engine = world.engine(self.host)
-        world.retry(lambda: _disconnect(engine, self.network, self.container))
+    def run(self, context: StepContext) -> None:
+        engine = context.engine(self.host)
+        context.retry(lambda: _disconnect(engine, self.network, self.container))
 
 
 @frozen
@@ -82,14 +82,14 @@ class ConnectContainer(HostStep):
         known = f" as {', '.join(self.aliases)}" if self.aliases else ""
         return f"connect container {self.container} to network {self.network}{at}{known}"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """An overlay that another engine has just created is known here a moment later. A worker that has
         just left a swarm's network of that name still sees the old one for a moment."""
-        engine = world.engine(self.host)
+        engine = context.engine(self.host)
         settings: dict[str, Any] = {"Aliases": list(self.aliases)} if self.aliases else {}
         if self.address:
             settings["IPAMConfig"] = {"IPv4Address": self.address}
-        world.retry(lambda: _connect(engine, self.network, self.container, settings), also=UNKNOWN)
+        context.retry(lambda: _connect(engine, self.network, self.container, settings), also=UNKNOWN)
 
     def undo(self) -> UndoRecord:
         words = shlex.join(("docker", "network", "disconnect", "-f", self.network, self.container))
@@ -118,11 +118,11 @@ class DisconnectEndpoint(Repair):
     def __str__(self) -> str:
         return f"disconnect {self.name} (endpoint {self.endpoint[:10]}) from network {self.network_name}"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """The engine first searches for a container of that name, then for one whose id begins with it, and
         would disconnect that one. Raises `Refused` if it has such a container."""
-        engine = world.engine(self.host)
-        if world.store.get(f"{ENDPOINTS}{self.network}/{self.endpoint}/") is None:
+        engine = context.engine(self.host)
+        if context.store.get(f"{ENDPOINTS}{self.network}/{self.endpoint}/") is None:
             return
         container = unless_gone(engine.container, self.name)
         if container is not None:
@@ -148,11 +148,11 @@ class HoldAddresses(Repair):
     def __str__(self) -> str:
         return f"mark {some(self.addresses)} of {self.subnet} as taken in the store"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """Engines change the mask, too: it is read again if another one wrote to it in the meantime."""
 
         def held() -> bool:
-            old = world.store.get(self.key)
+            old = context.store.get(self.key)
             try:
                 if old is None:
                     raise ValueError("it is gone")
@@ -165,9 +165,9 @@ class HoldAddresses(Repair):
                     f"the store can't mark addresses of {self.subnet} as taken: {e}",
                     hint="run `fab doctor`: containers have these addresses, and others may get them too",
                 ) from e
-            return new == mask or world.store.swap(self.key, old, address_mask.value_of(new))
+            return new == mask or context.store.swap(self.key, old, address_mask.value_of(new))
 
-        world.wait(held, MASK_SECONDS, f"marking addresses of {self.subnet} as taken")
+        context.wait(held, MASK_SECONDS, f"marking addresses of {self.subnet} as taken")
 
 
 @frozen
@@ -188,10 +188,10 @@ class RejoinNetwork(HostStep):
     def __str__(self) -> str:
         return f"reconnect {self.container} to network {self.network_name} with another address"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """The container keeps its names and options. One that is already disconnected is only connected.
         Whatever fails, it is connected again, even after an interruption."""
-        engine = world.engine(self.host)
+        engine = context.engine(self.host)
         container = unless_gone(engine.container, self.container)
         if container is None:
             return
@@ -202,15 +202,15 @@ class RejoinNetwork(HostStep):
         settings = kept(endpoint or {}, str(container["Id"]))
 
         def connect() -> None:
-            world.retry(lambda: _connect(engine, self.network, self.container, settings))
+            context.retry(lambda: _connect(engine, self.network, self.container, settings))
 
         failed: OverweaveError | None = None
         try:
             if self.network_name in networks:
-                world.retry(lambda: _disconnect(engine, self.network, self.container))
+                context.retry(lambda: _disconnect(engine, self.network, self.container))
             try:
                 if self.keep:
-                    self.keep.run(world)
+                    self.keep.run(context)
             except Interrupted:
                 raise
             except OverweaveError as e:
@@ -219,10 +219,10 @@ class RejoinNetwork(HostStep):
         except (OverweaveError, KeyboardInterrupt) as e:
             engine.hang_up()
             try:
-                with world.cancel.lifted():
+                with context.cancel.lifted():
                     connect()
             except OverweaveError as final:
-                raise _left_disconnected(self, settings, world, e, final) from final
+                raise _left_disconnected(self, settings, context, e, final) from final
             raise
         if failed:
             raise failed
@@ -270,7 +270,7 @@ def _connect_command(network: str, container: str, settings: Mapping[str, Any]) 
 def _left_disconnected(
     step: RejoinNetwork,
     settings: Mapping[str, Any],
-    world: StepContext,
+    context: StepContext,
     cause: BaseException,
     final: OverweaveError,
 ) -> OverweaveError:
@@ -279,6 +279,6 @@ def _left_disconnected(
     problem = f"{step.container} is disconnected from {step.network_name}"
     command = _connect_command(step.network_name, step.container, settings)
     if isinstance(cause, Interrupted | KeyboardInterrupt):
-        world.progress(step.host, f"{problem}: {command}")
+        context.progress(step.host, f"{problem}: {command}")
         return Interrupted(f"interrupted: {problem}", host=step.host, hint=f"run {command} on the host")
     return OverweaveError(f"{problem}: {final.message}", host=step.host, hint=f"run {command} on the host")

@@ -73,14 +73,14 @@ class RestartEngine(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return ("engine", *self.stops)
 
-    def run(self, world: StepContext) -> None:
-        writer = world.writers[self.host]
+    def run(self, context: StepContext) -> None:
+        writer = context.writers[self.host]
         if self.former:
-            world.progress(
+            context.progress(
                 self.host, f"it stays down until the others have forgotten {self.former}: about 40 s"
             )
             do_restarting(writer, change_script(STOP, UNIT, str(RESTART_SECONDS)))
-            _await_forgotten(self.former, self.peers, world)
+            _await_forgotten(self.former, self.peers, context)
         _restart(writer)
 
     def undo(self) -> UndoRecord:
@@ -106,8 +106,8 @@ class UpgradeEngine(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return ("engine", *self.stops)
 
-    def run(self, world: StepContext) -> None:
-        writer = world.writers[self.host]
+    def run(self, context: StepContext) -> None:
+        writer = context.writers[self.host]
         try:
             do_restarting(writer, change_script(self.command))
         finally:
@@ -140,9 +140,9 @@ class ProvideImage(HostStep):
     def __str__(self) -> str:
         return f"upload image {self.image}" if self.archive else f"pull image {self.image}"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         if self.archive is None:
-            return self._pull(world)
+            return self._pull(context)
         shown = 0
 
         def show_progress(sent: int, size: int) -> None:
@@ -150,13 +150,13 @@ class ProvideImage(HostStep):
             percent = 100 * sent // max(size, 1)
             if size > SHOWN and percent // 25 > shown:
                 shown = percent // 25
-                world.progress(self.host, f"upload image {self.image}: {percent} % of {size / 1e6:.0f} MB")
+                context.progress(self.host, f"upload image {self.image}: {percent} % of {size / 1e6:.0f} MB")
 
-        return world.engine(self.host).load_image(self.image, self.archive, show_progress)
+        return context.engine(self.host).load_image(self.image, self.archive, show_progress)
 
-    def _pull(self, world: StepContext) -> None:
+    def _pull(self, context: StepContext) -> None:
         try:
-            world.engine(self.host).pull_image(self.image)
+            context.engine(self.host).pull_image(self.image)
         except EngineError as e:
             reason = e.message.removeprefix(f"pulling image {self.image}: ")
             raise Refused(
@@ -178,8 +178,8 @@ class RemoveImage(Removal):
     def __str__(self) -> str:
         return f"remove image {self.name}"
 
-    def run(self, world: StepContext) -> None:
-        unless_gone(world.engine(self.host).remove_image, self.name)
+    def run(self, context: StepContext) -> None:
+        unless_gone(context.engine(self.host).remove_image, self.name)
 
 
 def _list_containers(stops: tuple[str, ...], deletes: tuple[str, ...]) -> str:
@@ -205,15 +205,15 @@ def _restart(writer: Writer) -> None:
         writer.engine.hang_up()
 
 
-def _await_forgotten(address: str, peers: Mapping[str, str], world: StepContext) -> None:
+def _await_forgotten(address: str, peers: Mapping[str, str], context: StepContext) -> None:
     """Wait until no peer lists a member at this address. Until then they refuse its name at any other one
     ("Conflicting address"), and an engine that hears so leaves the gossip for good."""
 
     def forgotten() -> bool:
-        views = world.each(peers, lambda name: view(world.writers[name], peers[name]))
+        views = context.each(peers, lambda name: view(context.writers[name], peers[name]))
         return not any(seen and seen.of(IPv4Address(address)) for seen in views.values())
 
     # Each drops members that are dead for 30 s, when it has probed all others, one a second.
     seconds = 2 * GOSSIP_SECONDS + len(peers)
     what, hint = f"the other engines forget {address}", "does another engine run at that address?"
-    world.wait(forgotten, seconds, what, hint=hint, interval=1.0)
+    context.wait(forgotten, seconds, what, hint=hint, interval=1.0)

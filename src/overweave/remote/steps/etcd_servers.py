@@ -38,12 +38,12 @@ class AddMember(QuorumChange):
     def __str__(self) -> str:
         return f"add the server on {self.name} at {self.address} to the store"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         def add(store: EtcdStore) -> None:
             if all(member.address.rpartition(":")[0] != self.address for member in members(store)):
                 store.add_member(peer_url(self.address))
 
-        _repeat(add, self.host, world)
+        _repeat(add, self.host, context)
 
 
 @frozen
@@ -56,36 +56,36 @@ class MoveMember(QuorumChange):
     def __str__(self) -> str:
         return f"tell the store that its server moves to {self.address}"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         def move(store: EtcdStore) -> None:
             for member in members(store):
                 if member.name == self.host:
                     store.move_member(member.id, peer_url(self.address))
 
-        _repeat(move, self.via, world)
+        _repeat(move, self.via, context)
 
 
 @frozen
 class RemoveMember(RemoveServer):
     """Remove a server from a store in etcd by its ``id``. ``host`` has a server that stays."""
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         def remove(store: EtcdStore) -> None:
             if any(member.id == self.id for member in members(store)):
                 store.remove_member(self.id)
 
-        _repeat(remove, self.host, world)
+        _repeat(remove, self.host, context)
 
 
-def _repeat(change: Callable[[EtcdStore], None], via: str, world: StepContext) -> None:
+def _repeat(change: Callable[[EtcdStore], None], via: str, context: StepContext) -> None:
     """``change`` reads the list of servers first: the answer to its last try may have been lost."""
 
     def problem() -> str:
         try:
-            change(world.etcd(via))
+            change(context.etcd(via))
         except StoreError as e:
             return f"after {SECONDS:g} s: {e.message}"
         return ""
 
     hint = "run `fab store-status`: all servers have to be alive, except one that is removed"
-    world.wait_out(problem, SECONDS, hint, longest=0.5)
+    context.wait_out(problem, SECONDS, hint, longest=0.5)

@@ -126,8 +126,8 @@ class FileStep(HostStep):
     @abstractmethod
     def change(self) -> Change: ...
 
-    def run(self, world: StepContext) -> None:
-        world.do(self.host, self.change())
+    def run(self, context: StepContext) -> None:
+        context.do(self.host, self.change())
 
 
 @frozen
@@ -306,6 +306,6 @@ class TuneLink(InstallUnit):
     def __str__(self) -> str:
         return f"run `{self.command}`, now and at each boot ({self.unit})"
 
-    def run(self, world: StepContext) -> None:
-        super().run(world)
-        world.do(self.host, change_script(START_TUNING, self.unit))
+    def run(self, context: StepContext) -> None:
+        super().run(context)
+        context.do(self.host, change_script(START_TUNING, self.unit))

@@ -90,7 +90,7 @@ class RepairFdb(Repair):
         ]
         return f"on network {self.network}: {'; '.join(parts)}"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """One round trip, which does nothing if the namespace is gone.
 
         Each entry is four lines of standard input: as arguments, 2,500 entries are more than Linux takes in
@@ -102,7 +102,7 @@ class RepairFdb(Repair):
             *(f"forwarding\n\n{mac}\n{vtep}\n" for mac, vtep in self.drop_forwarding),
         )
         stdin = "".join(entries).encode()
-        world.do(self.host, change_script(REPAIR, FOLDER, self.namespace, self.device, stdin=stdin))
+        context.do(self.host, change_script(REPAIR, FOLDER, self.namespace, self.device, stdin=stdin))
 
 
 @frozen
@@ -122,9 +122,9 @@ class RemoveVxlan(Repair):
         more = ", and the namespace" if self.with_namespace else ""
         return f"remove vxlan device {self.device} (VNI {self.vni}){inside}{more}"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """Raises `CommandFailed` if a container has joined the namespace in the meantime, if somebody uses
         the device, or if that can't be found out."""
         with_namespace = "yes" if self.with_namespace else ""
         words = (self.namespace, self.device, str(self.vni), with_namespace)
-        world.do(self.host, change_script(REMOVE, *words))
+        context.do(self.host, change_script(REMOVE, *words))

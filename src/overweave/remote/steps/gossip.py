@@ -70,8 +70,8 @@ class AnnounceLeft(Removal):
         who = some(left.address for left in self.gone)
         return f"tell the engine that {who} at {self.gone[0].vtep} {'are' if self.gone[1:] else 'is'} gone"
 
-    def run(self, world: StepContext) -> None:
-        announce_left(lambda: world.writers[self.host].stream(self.address, PORT), self.gone)
+    def run(self, context: StepContext) -> None:
+        announce_left(lambda: context.writers[self.host].stream(self.address, PORT), self.gone)
 
 
 @frozen

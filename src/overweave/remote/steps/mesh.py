@@ -62,14 +62,14 @@ class ConnectTunnel(MeshStep):
         relayed = f"; {some(self.relayed)}" if self.relayed else ""
         return f"connect the tunnels of {len(self.entries)} hosts{relayed}"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """Raises an `OverweaveError` for each host that gets no answer from some of the others."""
 
         def ask_for_key(host: str) -> str:
-            (answer,) = world.writers[host].ask(query("wg", "show", INTERFACE, "public-key"))
+            (answer,) = context.writers[host].ask(query("wg", "show", INTERFACE, "public-key"))
             return _public_key(host, answer)
 
-        keys = world.each(self.entries, ask_for_key)
+        keys = context.each(self.entries, ask_for_key)
         known = {
             host: [replace(entry, key=entry.key or keys[entry.host]) for entry in entries]
             for host, entries in self.entries.items()
@@ -77,10 +77,10 @@ class ConnectTunnel(MeshStep):
 
         def meet(host: str) -> None:
             text = "".join(entry.text() for entry in known[host])
-            world.do(host, change_script('sh "$@"', SCRIPT, "meet", stdin=text.encode()))
+            context.do(host, change_script('sh "$@"', SCRIPT, "meet", stdin=text.encode()))
 
         def call(host: str) -> None:
-            done = world.do(host, change_script('sh "$@"', SCRIPT, "call", str(HANDSHAKE_SECONDS)))
+            done = context.do(host, change_script('sh "$@"', SCRIPT, "call", str(HANDSHAKE_SECONDS)))
             left = set(done.stdout.split())
             if lost := [entry for entry in known[host] if entry.key in left]:
                 ends = ", ".join(f"{entry.host} ({entry.endpoint})" for entry in lost)
@@ -91,8 +91,8 @@ class ConnectTunnel(MeshStep):
                 )
 
         # Whoever is called must know the caller, or it does not answer.
-        world.each(self.entries, meet)
-        world.each(self.entries, call)
+        context.each(self.entries, meet)
+        context.each(self.entries, call)
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
         # A new tunnel goes with all that it knows.
@@ -127,11 +127,11 @@ class RouteOverlay(MeshStep):
         path = "through" if self.moving[0] in self.inside else "past"
         return f"send the overlay of {some(self.moving)} {path} the tunnel"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         def route(host: str) -> None:
-            world.do(host, change_script(ROUTE, ROUTER, stdin=self.routes_of(host).text().encode()))
+            context.do(host, change_script(ROUTE, ROUTER, stdin=self.routes_of(host).text().encode()))
 
-        world.each(self.hosts, route)
+        context.each(self.hosts, route)
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
         text = shlex.quote(self.previous[host].text())
@@ -153,17 +153,17 @@ class ReplaceTunnelKeys(MeshStep):
     def __str__(self) -> str:
         return f"replace the tunnel's keys of {some(self.keys)}, host by host"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         def do(at: str, *words: str) -> Result:
-            return world.do(at, change_script(script("tunnel-key.sh"), FOLDER, *words))
+            return context.do(at, change_script(script("tunnel-key.sh"), FOLDER, *words))
 
         def replace_key(host: str, old: str) -> None:
-            world.progress(host, "a new key for the tunnel")
+            context.progress(host, "a new key for the tunnel")
             new = _public_key(host, do(host, "make"))
             peers = [peer for peer, known in self.previous.items() if old in known]
-            world.each(peers, lambda peer: do(peer, "expect", old, new))
+            context.each(peers, lambda peer: do(peer, "expect", old, new))
             do(host, "use")
-            world.each(peers, lambda peer: do(peer, "keep", old, new))
+            context.each(peers, lambda peer: do(peer, "keep", old, new))
 
         for host, key in self.keys.items():
             replace_key(host, key)

@@ -36,8 +36,8 @@ class CreateNetwork(HostStep):
         details = f"{subnets or 'any subnet'}{internal}{options}"
         return f"create {self.spec['Driver']} network {self.name} ({details})"
 
-    def run(self, world: StepContext) -> None:
-        engine = world.engine(self.host)
+    def run(self, context: StepContext) -> None:
+        engine = context.engine(self.host)
 
         def scopes() -> list[object]:
             return [network.get("Scope") for network in engine.networks() if network["Name"] == self.name]
@@ -46,11 +46,11 @@ class CreateNetwork(HostStep):
         if "swarm" in listed:
             # For a moment, an engine still lists its own copy of a network that the swarm has removed.
             with contextlib.suppress(DeadlineExceeded):
-                world.wait(lambda: not scopes(), RETRY_SECONDS)
+                context.wait(lambda: not scopes(), RETRY_SECONDS)
             listed = scopes()
         # A store that was away comes back with its networks.
         if not listed:
-            world.retry(lambda: engine.create_network(self.spec))
+            context.retry(lambda: engine.create_network(self.spec))
 
     def undo(self) -> UndoRecord:
         return UndoRecord("engine", call(f"remove network {shlex.quote(self.name)}"))
@@ -72,10 +72,10 @@ class RemoveNetwork(HostStep):
     def __str__(self) -> str:
         return f"remove network {self.name}"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """Endpoints of our own containers that are gone are removed first. Raises `EngineError` if the
         network is in use."""
-        engine = world.engine(self.host)
+        engine = context.engine(self.host)
 
         def remove() -> None:
             try:
@@ -90,7 +90,7 @@ class RemoveNetwork(HostStep):
         try:
             # When 25 engines let go of a network at once, one may be late (2 of 25 teardowns).
             # A swarm needs a moment to release what a worker's container had.
-            world.retry(remove, also=("has active endpoints", "is in use by task"))
+            context.retry(remove, also=("has active endpoints", "is in use by task"))
         except EngineError as e:
             leftovers = [] if e.status == 500 else _leftover_endpoints(engine, self.name)
             if not leftovers:
@@ -98,7 +98,7 @@ class RemoveNetwork(HostStep):
             for name in leftovers:
                 with contextlib.suppress(EngineError):
                     engine.disconnect(self.name, name)
-            world.retry(remove)
+            context.retry(remove)
 
     def undo(self) -> UndoRecord | None:
         if not self.former:

@@ -23,8 +23,8 @@ class PackageStep(HostStep):
     packages: tuple[str, ...]
     listed_in = LIST
 
-    def _packages(self, world: StepContext) -> Packages:
-        return Packages(self.manager, world.clock, world.progress, self.listed_in)
+    def _packages(self, context: StepContext) -> Packages:
+        return Packages(self.manager, context.clock, context.progress, self.listed_in)
 
 
 @frozen
@@ -32,8 +32,8 @@ class InstallPackages(PackageStep):
     def __str__(self) -> str:
         return f"install {' and '.join(self.packages)}"
 
-    def run(self, world: StepContext) -> None:
-        self._packages(world).change(world.writers[self.host], "install", self.packages)
+    def run(self, context: StepContext) -> None:
+        self._packages(context).change(context.writers[self.host], "install", self.packages)
 
     def undo(self) -> UndoRecord:
         removal = change_script(*command("undo", self.manager, self.packages, self.listed_in))
@@ -47,8 +47,8 @@ class RemovePackages(Removal, PackageStep):
     def __str__(self) -> str:
         return f"remove {' and '.join(self.packages)}"
 
-    def run(self, world: StepContext) -> None:
-        self._packages(world).change(world.writers[self.host], "remove")
+    def run(self, context: StepContext) -> None:
+        self._packages(context).change(context.writers[self.host], "remove")
 
 
 @frozen
@@ -57,15 +57,15 @@ class InstallPython(InstallPackages):
 
     listed_in = python.PACKAGES
 
-    def run(self, world: StepContext) -> None:
-        if why := self._install(world):
-            world.do(self.host, write_file(python.FAILED, f"{why}\n", folder_mode="700"))
+    def run(self, context: StepContext) -> None:
+        if why := self._install(context):
+            context.do(self.host, write_file(python.FAILED, f"{why}\n", folder_mode="700"))
             retry = f"install it yourself, or delete {python.FAILED} to have the next deployment try again"
-            world.progress(self.host, f"warning: Python could not be installed: {why}; {retry}")
+            context.progress(self.host, f"warning: Python could not be installed: {why}; {retry}")
 
-    def _install(self, world: StepContext) -> str:
+    def _install(self, context: StepContext) -> str:
         """Returns why it failed, or ""."""
-        writer, packages = world.writers[self.host], self._packages(world)
+        writer, packages = context.writers[self.host], self._packages(context)
         # The trial has a time limit, which a mirror that never answers needs.
         if why := packages.why_uninstallable(writer, self.packages):
             return why

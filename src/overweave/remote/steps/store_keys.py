@@ -20,11 +20,11 @@ class AwaitLeader(HostStep):
     def __str__(self) -> str:
         return "wait until the store has elected a leader"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         # Asked through this host: another one may see a leader while this one is still reconnecting.
-        leader, hint = world.at(self.host).leader, f"see `{world.logs}` on the host"
+        leader, hint = context.at(self.host).leader, f"see `{context.logs}` on the host"
         # All hosts wait for it, 1-2 s, and asking takes 3 ms.
-        world.wait(leader, LEADER_SECONDS, "the store has elected no leader", hint, longest=0.1)
+        context.wait(leader, LEADER_SECONDS, "the store has elected no leader", hint, longest=0.1)
 
     undo = no_undo("it changes nothing")
 
@@ -49,12 +49,12 @@ class PutKeys(Repair):
     def __str__(self) -> str:
         return self.does
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """Keys that an interrupted run has written are right and stay: the next run goes on after them."""
         for write in self.writes:
-            world.cancel.check()
-            swapped = world.store.swap(write.key, write.old, write.new)
-            if not swapped and world.store.get(write.key) != write.new:
+            context.cancel.check()
+            swapped = context.store.swap(write.key, write.old, write.new)
+            if not swapped and context.store.get(write.key) != write.new:
                 raise StoreError(
                     f"somebody else has changed {write.key} in the store in the meantime",
                     hint="run the same command again: it goes on with what is still missing",
@@ -71,22 +71,21 @@ class GrantAccess(HostStep):
     def __str__(self) -> str:
         return "restrict the store to the fleet's agents and engines"
 
-    def run(self, world: StepContext) -> None:
-        admit(self.credentials, world)
+    def run(self, context: StepContext) -> None:
+        admit(self.credentials, context)
 
     undo = no_undo("no single host can roll back the store of the whole fleet")
 
 
-def admit(credentials: Credentials, world: StepContext) -> None:
+def admit(credentials: Credentials, context: StepContext) -> None:
     """Let agents and engines with these credentials into the store.
 
     A leader knows the management token only a moment after its election. Raises `DeadlineExceeded` if that
     takes too long, and `StoreError` if the store refuses.
     """
-
-    admits = tolerant(lambda: world.consul().admits(credentials.best))
-    what, hint = "the store does not know its management token", f"see `{world.logs}` on its host"
-    world.wait(admits, ADMIT_SECONDS, what, hint, longest=0.1)
-    world.consul().grant("overweave-agent", AGENT_RULES, credentials.agent)
-    world.consul().grant("overweave-engine", ENGINE_RULES, credentials.engine)
-    world.consul().gossip_with(credentials.gossip)
+    admits = tolerant(lambda: context.consul().admits(credentials.best))
+    what, hint = "the store does not know its management token", f"see `{context.logs}` on its host"
+    context.wait(admits, ADMIT_SECONDS, what, hint, longest=0.1)
+    context.consul().grant("overweave-agent", AGENT_RULES, credentials.agent)
+    context.consul().grant("overweave-engine", ENGINE_RULES, credentials.engine)
+    context.consul().gossip_with(credentials.gossip)

@@ -147,8 +147,8 @@ class RunService(HostStep):
     def restarts(self) -> tuple[str, ...]:
         return ("consul",) if self.replace else ()
 
-    def run(self, world: StepContext) -> None:
-        writer = world.writers[self.host]
+    def run(self, context: StepContext) -> None:
+        writer = context.writers[self.host]
         try:
             writer.do(change_script(RUN, self.unit, self.path, self.content, CONFIG, SECRETS))
         except CommandFailed as e:
@@ -171,8 +171,8 @@ class StartService(HostStep):
     def __str__(self) -> str:
         return f"start service {self.unit}"
 
-    def run(self, world: StepContext) -> None:
-        world.do(self.host, change_script(START, self.unit))
+    def run(self, context: StepContext) -> None:
+        context.do(self.host, change_script(START, self.unit))
 
     def undo(self) -> UndoRecord:
         return UndoRecord("service", f"systemctl --no-block stop {self.unit}\n")
@@ -190,8 +190,8 @@ class RemoveService(Removal, StopsStore):
     def __str__(self) -> str:
         return f"remove service {self.unit}, and its data"
 
-    def run(self, world: StepContext) -> None:
-        world.do(self.host, change_script(REMOVE, self.unit, self.path, self.data))
+    def run(self, context: StepContext) -> None:
+        context.do(self.host, change_script(REMOVE, self.unit, self.path, self.data))
 
 
 @frozen
@@ -208,10 +208,10 @@ class MoveStore(StopsStore):
     def __str__(self) -> str:
         return f"stop the store, and copy its data for a {self.to}"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         # By now the old container or service is stopped and set aside: see `set_aside`.
         script = TO_SERVICE if self.to == SERVICE else TO_CONTAINER
-        world.do(self.host, change_script(script, UNIT, VOLUME, DATA))
+        context.do(self.host, change_script(script, UNIT, VOLUME, DATA))
 
     def undo(self) -> UndoRecord:
         if self.to != SERVICE:

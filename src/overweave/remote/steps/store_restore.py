@@ -47,20 +47,23 @@ class RestoreStore(Restore):
     engines: Mapping[str, str] = field(repr=False)
     credentials: Credentials | None = field(default=None, repr=False)
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """Raises `StoreError` if the store refuses the snapshot, and `DeadlineExceeded` if it then elects no
         leader. An engine that does not come back is only reported: the checkup after this deals with it."""
-        world.consul().restore(self.snapshot)
-        hint = f"see `{world.logs}` on the host"
-        world.wait(
-            lambda: world.consul().leader(), LEADER_SECONDS, "the restored store has elected no leader", hint
+        context.consul().restore(self.snapshot)
+        hint = f"see `{context.logs}` on the host"
+        context.wait(
+            lambda: context.consul().leader(),
+            LEADER_SECONDS,
+            "the restored store has elected no leader",
+            hint,
         )
         if self.credentials:
-            admit(self.credentials, world)
+            admit(self.credentials, context)
         what = "the restored store does not know its own agents"
-        world.wait(lambda: agents_known(self.host, world), LEADER_SECONDS, what, hint)
+        context.wait(lambda: agents_known(self.host, context), LEADER_SECONDS, what, hint)
         # The snapshot may have an engine's key without the engine: only a key with a session counts.
-        _engines_back(self.engines, world, lambda: world.consul().holders(NODES))
+        _engines_back(self.engines, context, lambda: context.consul().holders(NODES))
 
 
 @frozen
@@ -71,24 +74,24 @@ class RestoreKeys(Restore):
     keys: Mapping[str, bytes] = field(repr=False)
     engines: Mapping[str, str] = field(repr=False)
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """Write each key only if its value has not changed since it was read, and repeat that until all are
         right: engines write at the same time. Raises `StoreError` if that never ends. An engine that does not
         come back is only reported."""
         for _ in range(ROUNDS):
-            present = {k: v for k, v in world.store.tree(ROOT).items() if not k.startswith(NODES)}
+            present = {k: v for k, v in context.store.tree(ROOT).items() if not k.startswith(NODES)}
             if present == self.keys:
                 break
-            changed = [w for w in to_write(present, self.keys) if not world.store.swap(w.key, w.old, w.new)]
+            changed = [w for w in to_write(present, self.keys) if not context.store.swap(w.key, w.old, w.new)]
             if changed:
-                world.progress(self.host, f"{len(changed)} keys have changed in the meantime: try again")
+                context.progress(self.host, f"{len(changed)} keys have changed in the meantime: try again")
         else:
             raise StoreError(
                 f"the store still differs from the backup after {ROUNDS} tries: engines keep writing to it",
                 host=self.host,
                 hint="run the same command again while no containers start or stop",
             )
-        _engines_back(self.engines, world, lambda: world.store.tree(NODES))
+        _engines_back(self.engines, context, lambda: context.store.tree(NODES))
 
 
 def to_write(present: Mapping[str, bytes], wanted: Mapping[str, bytes]) -> list[KeyWrite]:
@@ -110,27 +113,27 @@ def _rank(key: str) -> tuple[int, str]:
     return next((n for n, prefix in enumerate(order, 1) if key.startswith(prefix)), 0), key
 
 
-def agents_known(host: str, world: StepContext) -> bool:
+def agents_known(host: str, context: StepContext) -> bool:
     """Register agents again that the store knows under an old id, as happens when a server was replaced. The
     progress is shown for ``host``. Returns False if the store does not answer."""
-    store = world.consul()
+    store = context.consul()
     with contextlib.suppress(StoreError):
         for member in store_facts.stale_nodes(store_facts.nodes(store), store_facts.members(store)):
-            world.progress(host, f"register the store's agent on {member.name} under its new id")
+            context.progress(host, f"register the store's agent on {member.name} under its new id")
             store.register_anew(member.name, member.id, member.address)
         return True
     return False
 
 
 def _engines_back(
-    engines: Mapping[str, str], world: StepContext, read: Callable[[], Collection[str]]
+    engines: Mapping[str, str], context: StepContext, read: Callable[[], Collection[str]]
 ) -> None:
-    for host in await_registered(engines, read, world, REGISTERED_SECONDS):
-        world.progress(host, f"warning: the engine is not registered after {REGISTERED_SECONDS:g} s")
+    for host in await_registered(engines, read, context, REGISTERED_SECONDS):
+        context.progress(host, f"warning: the engine is not registered after {REGISTERED_SECONDS:g} s")
 
 
 def await_registered(
-    engines: Mapping[str, str], read: Callable[[], Collection[str]], world: StepContext, seconds: float
+    engines: Mapping[str, str], read: Callable[[], Collection[str]], context: StepContext, seconds: float
 ) -> list[str]:
     """Wait until ``read`` lists the key of each host's engine. Returns the hosts that are still missing."""
     missing = list(engines)
@@ -144,5 +147,5 @@ def await_registered(
 
     with contextlib.suppress(DeadlineExceeded):
         # All hosts wait for it, and asking takes 3 ms.
-        world.wait(complete, seconds, longest=0.2)
+        context.wait(complete, seconds, longest=0.2)
     return missing

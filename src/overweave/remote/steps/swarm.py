@@ -36,8 +36,8 @@ class InitSwarm(HostStep):
         pool = f", networks from {self.pool}" if self.pool else ""
         return f"create a swarm at {self.address} (VXLAN on UDP {self.port}{pool})"
 
-    def run(self, world: StepContext) -> None:
-        world.engine(self.host).init_swarm(self.address, port=self.port, pool=self.pool)
+    def run(self, context: StepContext) -> None:
+        context.engine(self.host).init_swarm(self.address, port=self.port, pool=self.pool)
 
     def undo(self) -> UndoRecord:
         return UndoRecord("engine", call("leave"))
@@ -53,16 +53,16 @@ class ResizeIngress(SwarmChange):
     def __str__(self) -> str:
         return f"recreate the swarm's network for published ports, with MTU {self.mtu}"
 
-    def run(self, world: StepContext) -> None:
-        engine = world.engine(self.host)
+    def run(self, context: StepContext) -> None:
+        engine = context.engine(self.host)
 
         def is_there() -> bool:
             return any(network["Name"] == INGRESS for network in engine.networks())
 
         # Both happen in the background.
-        world.wait(is_there, SECONDS, "ingress network")
-        world.retry(lambda: unless_gone(engine.remove_network, INGRESS))
-        world.wait(lambda: not is_there(), SECONDS, "end of ingress network")
+        context.wait(is_there, SECONDS, "ingress network")
+        context.retry(lambda: unless_gone(engine.remove_network, INGRESS))
+        context.wait(lambda: not is_there(), SECONDS, "end of ingress network")
         spec = {
             "Name": INGRESS,
             "Driver": "overlay",
@@ -70,7 +70,7 @@ class ResizeIngress(SwarmChange):
             "IPAM": {"Driver": "default", "Config": []},
             "Options": {MTU_OPTION: str(self.mtu)},
         }
-        world.retry(lambda: engine.create_network(spec), also=("already present", "already exists"))
+        context.retry(lambda: engine.create_network(spec), also=("already present", "already exists"))
 
 
 @frozen
@@ -91,9 +91,9 @@ class JoinSwarm(HostStep):
         apart = f" (VXLAN at {self.data_path})" if self.data_path not in ("", self.address) else ""
         return f"join the swarm at {at}{apart} as a {'manager' if self.manager else 'worker'}"
 
-    def run(self, world: StepContext) -> None:
-        engine = world.engine(self.host)
-        token = world.engine(self.via).join_token(manager=self.manager)
+    def run(self, context: StepContext) -> None:
+        engine = context.engine(self.host)
+        token = context.engine(self.via).join_token(manager=self.manager)
         late: EngineError | None = None
         try:
             engine.join_swarm(
@@ -109,7 +109,7 @@ class JoinSwarm(HostStep):
                 raise
             late = e
         try:
-            world.wait(
+            context.wait(
                 lambda: swarm.member(engine).active,
                 SECONDS,
                 "the engine has not joined the swarm",
@@ -139,10 +139,10 @@ class ChangeRole(SwarmChange):
     def __str__(self) -> str:
         return f"make {self.name} a {'manager' if self.manager else 'worker'} of the swarm"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """The node is read again if somebody else has changed it in the meantime. A manager that was just
         promoted does not answer for a moment ("Manager is being prepared", measured)."""
-        engine = world.engine(self.host)
+        engine = context.engine(self.host)
         role = "manager" if self.manager else "worker"
 
         def changed() -> bool:
@@ -155,7 +155,7 @@ class ChangeRole(SwarmChange):
             return False
 
         what, hint = f"{self.name} is not a {role} yet", "see `docker node ls` on a manager"
-        world.wait_despite(lambda e: e.status == 503, changed, SECONDS, what, hint)
+        context.wait_despite(lambda e: e.status == 503, changed, SECONDS, what, hint)
 
 
 @frozen
@@ -168,8 +168,8 @@ class LabelNode(MoveStep):
     def __str__(self) -> str:
         return f"label its node: {some(one_line(key, 60) for key in self.labels)}"
 
-    def run(self, world: StepContext) -> None:
-        manager, id_ = world.engine(self.via), swarm.member(world.engine(self.host)).node
+    def run(self, context: StepContext) -> None:
+        manager, id_ = context.engine(self.via), swarm.member(context.engine(self.host)).node
 
         def label() -> None:
             node = swarm.gather_nodes(manager).nodes.get(id_)
@@ -177,7 +177,7 @@ class LabelNode(MoveStep):
                 raise EngineError(f"{self.via} does not list its node", hint="run the same command again")
             manager.change_node(id_, node.version, {**node.spec, "Labels": dict(self.labels)})
 
-        world.retry(label, also=("out of sequence", "does not list"))
+        context.retry(label, also=("out of sequence", "does not list"))
 
 
 @frozen
@@ -187,16 +187,16 @@ class LeaveSwarm(Removal):
     def __str__(self) -> str:
         return "leave the swarm"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """A busy engine answers "context deadline exceeded", goes on stopping its part of the swarm in the
         background, and is out after another call (moby#35337). If it is out already, the call does
         nothing."""
 
         def leave() -> bool:
-            world.engine(self.host).leave_swarm()
+            context.engine(self.host).leave_swarm()
             return True
 
-        world.wait_despite(lambda e: "deadline exceeded" in e.message, leave, LEAVE_SECONDS, interval=1.0)
+        context.wait_despite(lambda e: "deadline exceeded" in e.message, leave, LEAVE_SECONDS, interval=1.0)
 
 
 @frozen
@@ -210,8 +210,8 @@ class RemoveNode(Removal):
     def __str__(self) -> str:
         return f"remove the node {self.name} ({self.node[:12]}) from the swarm"
 
-    def run(self, world: StepContext) -> None:
-        world.engine(self.host).remove_node(self.node)
+    def run(self, context: StepContext) -> None:
+        context.engine(self.host).remove_node(self.node)
 
 
 @frozen
@@ -226,8 +226,8 @@ class TakeOverSwarm(QuorumChange):
     def __str__(self) -> str:
         return "make its engine the only manager of the swarm (--force-new-cluster)"
 
-    def run(self, world: StepContext) -> None:
-        engine = world.engine(self.host)
+    def run(self, context: StepContext) -> None:
+        engine = context.engine(self.host)
         if not swarm.member(engine).there:
             raise EngineError(
                 "the engine is no longer in a swarm: it would start a new one",
@@ -240,7 +240,7 @@ class TakeOverSwarm(QuorumChange):
             facts = gather_if_led(engine)
             return facts is not None and any(node.leader and node.ready for node in facts.nodes.values())
 
-        world.wait(
+        context.wait(
             leads,
             SECONDS,
             "the engine has not become the leader of its swarm",

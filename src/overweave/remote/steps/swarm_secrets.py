@@ -40,12 +40,12 @@ class RenewCa(Renewal):
     def __str__(self) -> str:
         return f"renew the swarm's certificate authority, and the certificates of its {self.nodes} nodes"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         """If a renewal is already under way, wait for that one: a second one would be of no use."""
-        engine = world.engine(self.host)
+        engine = context.engine(self.host)
         before = swarm.gather_nodes(engine)
         if not before.cluster.rotating:
-            before = _change(engine, _with_new_ca, world)
+            before = _change(engine, _with_new_ca, context)
         reported = len(before.nodes) + 1
         late = f"not all nodes have a certificate of the new CA after {CA_SECONDS:g} s"
         names = ""
@@ -60,13 +60,13 @@ class RenewCa(Renewal):
             names = f": {some(old)}" if old else ""
             if len(old) < reported:
                 reported = len(old)
-                world.progress(
+                context.progress(
                     self.host, f"{len(nodes) - reported} of {len(nodes)} nodes have their new certificate"
                 )
             renewed = not cluster.rotating and all(node.authority == cluster.authority for node in nodes)
             return "" if renewed else late + names
 
-        world.wait_out(
+        context.wait_out(
             problem,
             CA_SECONDS,
             hint="the swarm goes on by itself when they answer, and the same command waits for it again; "
@@ -79,8 +79,8 @@ class RenewJoinTokens(Renewal):
     def __str__(self) -> str:
         return "renew the swarm's join tokens"
 
-    def run(self, world: StepContext) -> None:
-        _change(world.engine(self.host), lambda cluster: dict(cluster.spec), world, join_tokens=True)
+    def run(self, context: StepContext) -> None:
+        _change(context.engine(self.host), lambda cluster: dict(cluster.spec), context, join_tokens=True)
 
 
 @frozen
@@ -94,8 +94,8 @@ class ChangeAutolock(SwarmChange):
             return "lock the swarm's managers: when they start, they wait for the unlock key"
         return "let the swarm's managers start without an unlock key"
 
-    def run(self, world: StepContext) -> None:
-        _change(world.engine(self.host), lambda cluster: _with_autolock(cluster, on=self.on), world)
+    def run(self, context: StepContext) -> None:
+        _change(context.engine(self.host), lambda cluster: _with_autolock(cluster, on=self.on), context)
 
 
 @frozen
@@ -103,8 +103,8 @@ class RenewUnlockKey(Renewal):
     def __str__(self) -> str:
         return "renew the swarm's unlock key"
 
-    def run(self, world: StepContext) -> None:
-        _change(world.engine(self.host), lambda cluster: dict(cluster.spec), world, unlock_key=True)
+    def run(self, context: StepContext) -> None:
+        _change(context.engine(self.host), lambda cluster: dict(cluster.spec), context, unlock_key=True)
 
 
 @frozen
@@ -118,16 +118,16 @@ class UnlockSwarm(SwarmChange):
     def __str__(self) -> str:
         return f"unlock its manager with {f'the key from {self.via}' if self.via else 'the saved key'}"
 
-    def run(self, world: StepContext) -> None:
-        engine = world.engine(self.host)
+    def run(self, context: StepContext) -> None:
+        engine = context.engine(self.host)
         if swarm.member(engine).state != swarm.LOCKED:
             return
         try:
-            engine.unlock_swarm(self.key or world.engine(self.via).unlock_key())
+            engine.unlock_swarm(self.key or context.engine(self.via).unlock_key())
         except EngineError as e:
             e.hint = "the key may have been renewed: `fab swarm-unlock-key` reads it from an unlocked manager"
             raise
-        world.wait(
+        context.wait(
             lambda: swarm.member(engine).active,
             SECONDS,
             "the engine has not rejoined its swarm",
@@ -135,7 +135,7 @@ class UnlockSwarm(SwarmChange):
         )
         # By now Docker has given up starting its containers on the swarm's networks, and our unit may
         # have, too.
-        world.do(self.host, change_script(FINISH, boot_unit.UNIT))
+        context.do(self.host, change_script(FINISH, boot_unit.UNIT))
 
 
 def _with_autolock(cluster: Cluster, *, on: bool) -> Mapping[str, Json]:
@@ -144,7 +144,7 @@ def _with_autolock(cluster: Cluster, *, on: bool) -> Mapping[str, Json]:
 
 
 def _change(
-    engine: Engine, new_spec: Callable[[Cluster], Mapping[str, Json]], world: StepContext, **renew: bool
+    engine: Engine, new_spec: Callable[[Cluster], Mapping[str, Json]], context: StepContext, **renew: bool
 ) -> SwarmFacts:
     """Change the swarm's specification. It is read again if somebody else changes it in the meantime. Returns
     the facts from before the change."""
@@ -154,7 +154,7 @@ def _change(
         update = partial(engine.change_cluster, facts.cluster.version, new_spec(facts.cluster), **renew)
         return facts if unless_outdated(update) else None
 
-    return world.wait(changed, SECONDS, "somebody else keeps changing the swarm")
+    return context.wait(changed, SECONDS, "somebody else keeps changing the swarm")
 
 
 def _with_new_ca(cluster: Cluster) -> Mapping[str, Json]:

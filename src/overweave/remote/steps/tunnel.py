@@ -58,9 +58,9 @@ class InstallTunnel(HostStep):
             return f"start the encrypted tunnel{at} again"
         return f"{'change' if self.previous else 'install'} the encrypted tunnel{at}"
 
-    def run(self, world: StepContext) -> None:
+    def run(self, context: StepContext) -> None:
         words = (word for file in self.files.items() for word in file)
-        world.do(self.host, change_script(ENABLE_UNIT + TRY_GUARD + START + ENABLE_GUARD, UNIT, *words))
+        context.do(self.host, change_script(ENABLE_UNIT + TRY_GUARD + START + ENABLE_GUARD, UNIT, *words))
 
     def undo(self) -> UndoRecord:
         if not self.previous:
@@ -79,8 +79,8 @@ class RemoveTunnel(Removal):
     def __str__(self) -> str:
         return "remove the encrypted tunnel"
 
-    def run(self, world: StepContext) -> None:
-        world.do(self.host, change_script(script("tunnel-remove.sh"), UNIT, FOLDER))
+    def run(self, context: StepContext) -> None:
+        context.do(self.host, change_script(script("tunnel-remove.sh"), UNIT, FOLDER))
 
 
 @frozen
@@ -95,8 +95,8 @@ class ClosePorts(HostStep):
             return "accept the overlay's ports outside of the tunnel again"
         return f"accept {some(tuple(port.replace('/', ' ') for port in self.ports))} only from the tunnel"
 
-    def run(self, world: StepContext) -> None:
-        world.do(self.host, change_script(CLOSE, CLOSED, GUARD, *self.ports))
+    def run(self, context: StepContext) -> None:
+        context.do(self.host, change_script(CLOSE, CLOSED, GUARD, *self.ports))
 
     def undo(self) -> UndoRecord:
         if self.previous:
