@@ -10,6 +10,7 @@ from overweave.core.errors import CommandFailed, StoreError
 from overweave.core.frozen import frozen
 from overweave.core.model import CONTAINER
 from overweave.core.store_protocols import ClusterStore
+from overweave.core.waiting import wait_until
 from overweave.remote import consul_version
 from overweave.remote.facts.store import consul as store_facts
 
@@ -238,8 +239,11 @@ def _await_departure(step: RetireServer, context: StepContext) -> None:
                 return not (is_peer or is_alive)
         return False
 
-    hint = "`fab store-status` shows who votes"
-    context.wait(gone, GONE_SECONDS, "the other servers still list this one", hint, longest=0.3)
+    what, hint = "the other servers still list this one", "`fab store-status` shows who votes"
+    # With its host: `each` would name the function that waits in its place.
+    wait_until(
+        gone, what=what, seconds=GONE_SECONDS, clock=context.clock, host=step.host, hint=hint, longest=0.3
+    )
 
 
 def _remove_from(store: ClusterStore, step: RemovePeer | RetireServer) -> None:
