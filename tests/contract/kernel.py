@@ -46,18 +46,18 @@ class Kernel:
 
     def gather(self, facts):
         """The facts with those of the namespace for host2. The other hosts have no fault."""
-        answers = ask_all(self, interfaces.QUESTION, routing.POLICY_ROUTES, vxlan_devices.QUESTION)
+        answers = ask_all(self, interfaces.question, routing.policy_routes, vxlan_devices.question)
         host = replace(
             facts.hosts[HOST],
-            interfaces=answers[interfaces.QUESTION],
-            policy_routes=answers[routing.POLICY_ROUTES],
+            interfaces=answers[interfaces.question],
+            policy_routes=answers[routing.policy_routes],
         )
         facts = replace(facts, hosts={**facts.hosts, HOST: host})
         lookups = routing.RouteLookups(flows(facts)[HOST])
         machine = replace(
             CLEAN,
             routing=lookups.routing(self, ask_all(self, *lookups.questions)),
-            vxlans=answers[vxlan_devices.QUESTION],
+            vxlans=answers[vxlan_devices.question],
         )
         return replace(facts, machines=dict.fromkeys(facts.hosts, CLEAN) | {HOST: machine})
 

@@ -27,11 +27,11 @@ def knows_itself(spaces):
         (folder / "hosts").write_text(hosts)
         (folder / "resolv.conf").write_text(f"nameserver {NETWORK}.99\n")
         results = []
-        for asked in dns.QUERIES:
+        for asked in dns.question.queries:
             words = ("ip", "netns", "exec", ONE, *asked.words)
             done = subprocess.run(words, capture_output=True, text=True, check=False)
             results.append(Result(asked, done.returncode, done.stdout, done.stderr))
-        return dns.parse_dns(results).knows_itself
+        return dns.question.parse(results).knows_itself
 
     yield ask
     shutil.rmtree(folder)

@@ -12,12 +12,11 @@ from overweave.core.render import script
 from overweave.overlay import address_unit
 from overweave.remote.facts.address_unit import (
     FOLDER,
-    QUERIES,
     SCRIPT,
     UNIT,
     UNIT_FILE,
     AddressUnit,
-    parse_address_unit,
+    question,
 )
 from overweave.remote.steps import InstallUnit, RemoveUnit
 
@@ -45,8 +44,10 @@ def test_only_hosts_that_name_an_address_have_it():
 
 @pytest.mark.parametrize(("status", "enabled"), [(0, True), (1, False)])
 def test_what_is_on_a_host(status, enabled):
-    results = [Result(q, status, text, "") for q, text in zip(QUERIES, ("", "script", "unit"), strict=True)]
-    assert parse_address_unit(results) == AddressUnit({SCRIPT: "script", UNIT_FILE: "unit"}, enabled)
+    results = [
+        Result(q, status, text, "") for q, text in zip(question.queries, ("", "script", "unit"), strict=True)
+    ]
+    assert question.parse(results) == AddressUnit({SCRIPT: "script", UNIT_FILE: "unit"}, enabled)
 
 
 @pytest.fixture

@@ -25,13 +25,12 @@ from overweave.remote.facts.boot_unit import (
     FOLDER,
     FORMER_GOSSIP,
     GOSSIP,
-    QUERIES,
     SCRIPT,
     UNIT,
     UNIT_FILE,
     BootUnit,
+    question,
 )
-from overweave.remote.facts.boot_unit import parse_boot_unit as parse_boot
 from overweave.remote.steps import InstallUnit, RemoveUnit
 
 PEERS = {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}
@@ -92,8 +91,8 @@ def test_the_perl_program_of_earlier_releases_is_removed_and_a_rollback_restores
 )
 def test_what_is_on_a_host(shown, enabled, failed):
     said = (shown, "script", "", "", "unit")
-    results = [Result(query, 0, text, "") for query, text in zip(QUERIES, said, strict=True)]
-    assert parse_boot(results) == BootUnit({SCRIPT: "script", UNIT_FILE: "unit"}, enabled, failed)
+    results = [Result(query, 0, text, "") for query, text in zip(question.queries, said, strict=True)]
+    assert question.parse(results) == BootUnit({SCRIPT: "script", UNIT_FILE: "unit"}, enabled, failed)
 
 
 class Served:

@@ -91,12 +91,12 @@ def gather_ends(reader: Reader, ends: Sequence[ContainerFact], network_id: str) 
     overlay = namespaces.pattern(network_id) if re.fullmatch(r"[0-9a-z]{10,64}", network_id) else ""
     paths = {end.id: end.sandbox for end in ends if end.running}
     question = namespaces.ask("", *paths.values(), *([overlay] if overlay else []))
-    answer, flag, file, *kept = reader.ask(question.query, *_ENGINE, *certificate.QUERIES)
+    answer, flag, file, *kept = reader.ask(question.query, *_ENGINE, *certificate.question.queries)
     spaces = namespaces.parse_namespaces(answer, question.mark)
     own = spaces.get(HOST)
     settings = parse_daemon_json(file).settings
     flag_or_setting = flag.stdout.strip() or str(settings.get("cluster-advertise") or "")
-    node = certificate.parse_node_certificate(kept)
+    node = certificate.question.parse(kept)
     if flag_or_setting:
         vtep = parse_advertised(flag_or_setting, own)
     else:
@@ -125,11 +125,11 @@ def gather_underlay(reader: Reader, side: Side, others: Sequence[str]) -> Side:
     """Add what is under the overlay: routes to ``others`` (addresses of peers), open UDP ports, the
     firewall and the tunnel. One round trip, and one more with a tunnel. Raises `ConnectionProblem`."""
     addresses = [address for other in dict.fromkeys(others) if (address := ip(other))]
-    routes, rules = _routes(addresses), Question(firewall.QUERIES, firewall.parse_firewall)
+    routes, rules = _routes(addresses), firewall.question
     sockets = Question((_SOCKETS,), lambda results: ports(results[0].stdout))
-    answers = ask_all(reader, routes, sockets, rules, tunnel.QUESTION)
+    answers = ask_all(reader, routes, sockets, rules, tunnel.question)
     with reading_answer("the host's answer about its tunnel can't be read", "`wg show`"):
-        wireguard = answers[tunnel.QUESTION]
+        wireguard = answers[tunnel.question]
     side = replace(
         side, routes=answers[routes], listens=answers[sockets], firewall=answers[rules], tunnel=wireguard
     )

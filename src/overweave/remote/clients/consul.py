@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 from collections.abc import Callable, Iterator
+from functools import partialmethod
 from typing import Any
 
 import consul
@@ -35,33 +36,23 @@ class _Http(consul.base.HTTPClient):  # type: ignore[misc]
         super().__init__(NOWHERE, PORT, "http")
         self.session = session
 
-    def get(
-        self, callback: Any, path: str, params: Any = None, headers: Any = None, raw: bool = False
-    ) -> Any:
-        return callback(self._answer("get", path, params, headers, raw=raw))
-
-    def put(self, callback: Any, path: str, params: Any = None, data: Any = "", headers: Any = None) -> Any:
-        return callback(self._answer("put", path, params, headers, data))
-
-    def post(self, callback: Any, path: str, params: Any = None, data: Any = "", headers: Any = None) -> Any:
-        return callback(self._answer("post", path, params, headers, data))
-
-    def delete(
-        self, callback: Any, path: str, params: Any = None, data: Any = "", headers: Any = None
-    ) -> Any:
-        return callback(self._answer("delete", path, params, headers, data))
-
     def close(self) -> None:
         self.session.close()
 
-    def _answer(
-        self, method: str, path: str, params: Any, headers: Any, data: Any = None, *, raw: bool = False
+    def _request(
+        self, method: str, callback: Any, path: str, params: Any = None, data: Any = None, **more: Any
     ) -> Any:
-        others = {name: value for name, value in (headers or {}).items() if name.lower() != HEADER.lower()}
+        headers = more.get("headers") or {}
+        others = {name: value for name, value in headers.items() if name.lower() != HEADER.lower()}
         url = self.uri(path, params)
         answer = self.session.request(method, url, headers=others, data=data, timeout=SECONDS)
-        body = answer.content if raw else answer.content.decode(errors="replace")
-        return consul.base.Response(answer.status_code, answer.headers, body)
+        body = answer.content if more.get("raw") else answer.content.decode(errors="replace")
+        return callback(consul.base.Response(answer.status_code, answer.headers, body))
+
+    get = partialmethod(_request, "get")
+    put = partialmethod(_request, "put")
+    post = partialmethod(_request, "post")
+    delete = partialmethod(_request, "delete")
 
 
 class _Client(consul.Consul):  # type: ignore[misc]

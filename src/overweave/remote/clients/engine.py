@@ -14,7 +14,7 @@ from overweave.core.image_names import listed_name, parse_image_name
 from overweave.core.model import MANAGER_PORT, Archive, Host
 from overweave.core.printable import one_line
 from overweave.core.protocols import Json, Recorder, unrecorded
-from overweave.remote.facts.images import parse_images
+from overweave.remote.facts.engine import parse_images
 
 from . import image_archive
 from .calls import OpenStream, recorded

@@ -56,13 +56,7 @@ class EtcdHttp:
 
     def tree(self, prefix: str) -> dict[str, bytes]:
         with self._call(f"reading all of {prefix}"):
-            try:
-                found = self._ask("get", _path(prefix), {"recursive": "true", "quorum": "true"})
-            except ErrorAnswer as e:
-                if e.code == NOT_THERE:
-                    return {}
-                raise
-            return dict(_leaves(found["node"]))
+            return dict(_leaves(self._node(prefix, recursive="true")))
 
     def dump(self, prefix: str) -> Json:
         with self._call(f"reading all of {prefix} with its indices"):
@@ -109,12 +103,7 @@ class EtcdHttp:
 
     def get(self, key: str) -> bytes | None:
         with self._call(f"reading {key}"):
-            try:
-                found = self._ask("get", _path(key), {"quorum": "true"})["node"]
-            except ErrorAnswer as e:
-                if e.code == NOT_THERE:
-                    return None
-                raise
+            found = self._node(key)
             return None if found.get("dir") else str(found.get("value") or "").encode()
 
     def put(self, key: str, value: bytes) -> None:
@@ -129,7 +118,7 @@ class EtcdHttp:
                 condition = {"prevExist": "false"} if old is None else {"prevValue": old.decode()}
                 if old == b"":
                     # etcd compares with no empty value (error 201).
-                    found = self._ask("get", _path(key), {"quorum": "true"})["node"]
+                    found = self._node(key)
                     if found.get("dir") or found.get("value"):
                         return False
                     condition = {"prevIndex": str(found["modifiedIndex"])}
@@ -145,6 +134,15 @@ class EtcdHttp:
 
     def _call(self, doing: str) -> AbstractContextManager[None]:
         return store_call(self._record, f"{self._where}: {doing}", self._logs)
+
+    def _node(self, key: str, **parameters: str) -> Json:
+        """A missing key reads as an empty directory."""
+        try:
+            return self._ask("get", _path(key), parameters | {"quorum": "true"})["node"]
+        except ErrorAnswer as e:
+            if e.code == NOT_THERE:
+                return {"dir": True}
+            raise
 
     def _ask(self, method: str, path: str, parameters: Fields = None, data: Fields = None) -> Json:
         return self._answer(method, path, parameters, data).json()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import field
 
 from overweave.core.command import Result, query
@@ -10,7 +10,7 @@ from overweave.core.frozen import frozen
 
 from .before import FOLDER as STATE_FOLDER
 from .boot_unit import file_queries, files_there
-from .question import Question
+from .question import asks
 
 UNIT = "overweave-address.service"
 FOLDER = f"{STATE_FOLDER}/address"
@@ -18,8 +18,6 @@ SCRIPT = f"{FOLDER}/wait-for-address.sh"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 FILES = (SCRIPT, UNIT_FILE)
 ENABLED = f"/etc/systemd/system/docker.service.wants/{UNIT}"
-
-QUERIES = (query("test", "-e", ENABLED), *file_queries(FILES))
 
 
 @frozen
@@ -30,9 +28,6 @@ class AddressUnit:
     enabled: bool = False
 
 
-def parse_address_unit(results: Sequence[Result]) -> AddressUnit:
-    enabled, *files = results
+@asks(query("test", "-e", ENABLED), *file_queries(FILES))
+def question(enabled: Result, *files: Result) -> AddressUnit:
     return AddressUnit(files_there(FILES, files), enabled.ok)
-
-
-QUESTION = Question(QUERIES, parse_address_unit)

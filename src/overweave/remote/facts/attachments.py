@@ -10,7 +10,7 @@ from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.core.protocols import EngineReader, Json, unless_gone
 
-from .parsing import reading_answer, text, texts
+from .parsing import nested, reading_answer, text, text_at, texts
 
 PROJECT, SERVICE = "com.docker.compose.project", "com.docker.compose.service"
 
@@ -55,7 +55,7 @@ def parse_attachments(containers: Iterable[Json]) -> tuple[Attachment, ...]:
         name = text((raw.get("Names") or ["/?"])[0]).lstrip("/")
         labels = raw.get("Labels") or {}
         created = raw.get("Created")
-        networks = (raw.get("NetworkSettings") or {}).get("Networks") or {}
+        networks = nested(raw, "NetworkSettings", "Networks") or {}
         for network, endpoint in networks.items():
             if not isinstance(endpoint, dict):
                 continue
@@ -64,12 +64,12 @@ def parse_attachments(containers: Iterable[Json]) -> tuple[Attachment, ...]:
                     container=name,
                     running=raw.get("State") in ("running", "paused"),
                     created=created if isinstance(created, int) else 0,
-                    network=text(endpoint.get("NetworkID") or ""),
+                    network=text_at(endpoint, "NetworkID"),
                     network_name=text(network),
-                    endpoint=text(endpoint.get("EndpointID") or ""),
-                    address=text(endpoint.get("IPAddress") or ""),
-                    mac=text(endpoint.get("MacAddress") or "").lower(),
-                    fixed=bool((endpoint.get("IPAMConfig") or {}).get("IPv4Address")),
+                    endpoint=text_at(endpoint, "EndpointID"),
+                    address=text_at(endpoint, "IPAddress"),
+                    mac=text_at(endpoint, "MacAddress").lower(),
+                    fixed=bool(nested(endpoint, "IPAMConfig", "IPv4Address")),
                     project=one_line(labels.get(PROJECT) or "", 100),
                     service=one_line(labels.get(SERVICE) or "", 100),
                 )
@@ -90,8 +90,8 @@ def inspect_aliases(engine: EngineReader, attachments: Collection[Attachment]) -
     with contextlib.suppress(EngineError), reading_answer("a container can't be read", "`docker inspect`"):
         for name in sorted({attachment.container for attachment in attachments}):
             raw = unless_gone(engine.container, name) or {}
-            for endpoint in ((raw.get("NetworkSettings") or {}).get("Networks") or {}).values():
+            for endpoint in (nested(raw, "NetworkSettings", "Networks") or {}).values():
                 # Since Docker 25, only DNSNames has the host name.
                 names = (*texts(endpoint.get("Aliases")), *texts(endpoint.get("DNSNames")))
-                aliases[text(endpoint.get("EndpointID") or "")] = frozenset(names)
+                aliases[text_at(endpoint, "EndpointID")] = frozenset(names)
     return aliases

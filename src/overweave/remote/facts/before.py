@@ -7,7 +7,7 @@ import json
 from overweave.core.command import Result, query, query_file
 from overweave.core.frozen import frozen
 
-from .question import Question, success_of
+from .question import asks, success_of
 
 FOLDER = "/var/lib/overweave"
 PATH = f"{FOLDER}/before.json"
@@ -39,7 +39,8 @@ class Before:
         )
 
 
-def parse_record(result: Result) -> Before | None:
+@asks(query_file('cat "$1"', PATH))
+def question(result: Result) -> Before | None:
     """None without a record that can be read. Then it is unknown what Overweave brought to the host."""
     try:
         raw = json.loads(result.stdout)
@@ -51,7 +52,6 @@ def parse_record(result: Result) -> Before | None:
     return None
 
 
-QUESTION = Question((query_file('cat "$1"', PATH),), lambda results: parse_record(results[0]))
 MOVING = success_of(query("test", "-e", MOVE))
 """Whether the host is moving from a cluster store to a swarm."""
 REJOINING = success_of(query("test", "-e", REJOIN))

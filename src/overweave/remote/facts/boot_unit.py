@@ -10,7 +10,7 @@ from overweave.core.frozen import frozen
 
 from .before import FOLDER as STATE_FOLDER
 from .parsing import properties
-from .question import Question
+from .question import asks
 
 UNIT = "overweave-boot.service"
 FOLDER = f"{STATE_FOLDER}/boot"
@@ -33,9 +33,6 @@ def files_there(paths: Sequence[str], results: Sequence[Result]) -> dict[str, st
     return {path: result.stdout for path, result in zip(paths, results, strict=True) if result.stdout}
 
 
-QUERIES = (query("systemctl", "show", UNIT, "-p", "UnitFileState,ActiveState"), *file_queries(FILES))
-
-
 @frozen
 class BootUnit:
     """``files`` has the text of each file that exists, by path. ``failed``: the unit's last run gave up."""
@@ -45,14 +42,11 @@ class BootUnit:
     failed: bool = False
 
 
-def parse_boot_unit(results: Sequence[Result]) -> BootUnit:
-    shown, *files = results
+@asks(query("systemctl", "show", UNIT, "-p", "UnitFileState,ActiveState"), *file_queries(FILES))
+def question(shown: Result, *files: Result) -> BootUnit:
     state = properties(shown.stdout)
     return BootUnit(
         files_there(FILES, files),
         state.get("UnitFileState") == "enabled",
         state.get("ActiveState") == "failed",
     )
-
-
-QUESTION = Question(QUERIES, parse_boot_unit)

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
 from ipaddress import IPv4Address, ip_address
 
-from overweave.core.errors import EngineError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import EngineReader, Json
 
-from .parsing import NONSENSE, reason_of, text, texts, whole
+from .parsing import reading_answer, text, text_at, texts, whole
 
 SHARES = "container:"
 """The network mode of a container begins with this if it uses the network of another one."""
@@ -94,7 +93,7 @@ def inspect(engine: EngineReader, host: str, id: str) -> ContainerFact:
 
 def owner_of(raw: Json) -> str:
     """The id or name of the container whose sandbox it uses, "" if it has its own."""
-    mode = text((raw.get("HostConfig") or {}).get("NetworkMode") or "")
+    mode = text_at(raw, "HostConfig", "NetworkMode")
     return mode.removeprefix(SHARES) if mode.startswith(SHARES) else ""
 
 
@@ -112,37 +111,37 @@ def fact(raw: Json, owner: Json, host: str) -> ContainerFact:
         host=host,
         name=text(raw["Name"]).lstrip("/"),
         id=text(raw["Id"]),
-        image=text((raw.get("Config") or {}).get("Image") or ""),
+        image=text_at(raw, "Config", "Image"),
         running=running,
         pid=whole(state.get("Pid") or 0) if running else 0,
-        mode=text((raw.get("HostConfig") or {}).get("NetworkMode") or ""),
+        mode=text_at(raw, "HostConfig", "NetworkMode"),
         endpoints=tuple(
             _endpoint(name, endpoint) for name, endpoint in sorted((settings.get("Networks") or {}).items())
         ),
         shares="" if owner is raw else text(owner["Name"]).lstrip("/"),
-        key=text(settings.get("SandboxKey") or "").rpartition("/")[2] if running else "",
-        resolv=text(raw.get("ResolvConfPath") or ""),
+        key=text_at(settings, "SandboxKey").rpartition("/")[2] if running else "",
+        resolv=text_at(raw, "ResolvConfPath"),
     )
 
 
 def swarm_address(engine: EngineReader, host: str) -> str:
     """The address at which an engine in a swarm receives VXLAN, "" outside a swarm. Raises `EngineError`."""
     with _reading("reading the engine's state", host):
-        address = text((engine.info().get("Swarm") or {}).get("NodeAddr") or "")
+        address = text_at(engine.info(), "Swarm", "NodeAddr")
         return str(ip_address(address)) if address else ""
 
 
 def _endpoint(name: str, raw: Mapping[str, Json]) -> Endpoint:
     return Endpoint(
         network=text(name),
-        network_id=text(raw.get("NetworkID") or ""),
-        id=text(raw.get("EndpointID") or ""),
-        address=_address(text(raw.get("IPAddress") or "")),
+        network_id=text_at(raw, "NetworkID"),
+        id=text_at(raw, "EndpointID"),
+        address=_address(text_at(raw, "IPAddress")),
         prefix=whole(raw.get("IPPrefixLen") or 0),
-        mac=text(raw.get("MacAddress") or "").lower(),
-        gateway=text(raw.get("Gateway") or ""),
+        mac=text_at(raw, "MacAddress").lower(),
+        gateway=text_at(raw, "Gateway"),
         aliases=texts(raw.get("Aliases")),
-        fixed=_address(text((raw.get("IPAMConfig") or {}).get("IPv4Address") or "")),
+        fixed=_address(text_at(raw, "IPAMConfig", "IPv4Address")),
     )
 
 
@@ -157,9 +156,5 @@ def _address(address: str) -> str:
     return str(IPv4Address(address)) if address else ""
 
 
-@contextlib.contextmanager
-def _reading(doing: str, host: str) -> Iterator[None]:
-    try:
-        yield
-    except NONSENSE as e:
-        raise EngineError(f"{doing}: the engine's answer can't be read: {reason_of(e)}", host=host) from e
+def _reading(doing: str, host: str) -> AbstractContextManager[None]:
+    return reading_answer(f"{doing}: the engine's answer can't be read", host=host)

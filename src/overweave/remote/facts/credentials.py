@@ -10,7 +10,7 @@ import json
 import secrets
 import uuid
 from base64 import b64encode
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
 
 from overweave.core.command import Result, Secret, query_file
@@ -20,7 +20,7 @@ from overweave.remote.stores.etcd import TRUSTED
 
 from .docker_unit import query_engine_process
 from .parsing import NONSENSE
-from .question import Question
+from .question import asks
 
 ENVIRONMENT = f"{FOLDER}/engine.env"
 """The file that docker.service reads with EnvironmentFile=."""
@@ -143,11 +143,6 @@ tr '\\0' '\\n' 2> /dev/null < "/proc/$pid/environ" | grep -e "^$1=" -e "^$2="
 true
 """
 
-QUERIES = (
-    *(query_file(_READ, path, str(LIMIT), private=True) for path in FILES),
-    query_engine_process(_RUNNING, VARIABLE, CERTIFICATE, private=True),
-)
-
 
 @frozen
 class HostCredentials:
@@ -169,7 +164,11 @@ class HostCredentials:
         return secret.reveal() if (secret := self.files.get(path)) else ""
 
 
-def parse_host_credentials(results: Sequence[Result]) -> HostCredentials:
+@asks(
+    *(query_file(_READ, path, str(LIMIT), private=True) for path in FILES),
+    query_engine_process(_RUNNING, VARIABLE, CERTIFICATE, private=True),
+)
+def question(*results: Result) -> HostCredentials:
     *shown, running = results
     files, exposed = {}, set()
     for path, result in zip(FILES, shown, strict=True):
@@ -180,6 +179,3 @@ def parse_host_credentials(results: Sequence[Result]) -> HostCredentials:
     return HostCredentials(
         files, frozenset(exposed), token_of(running.stdout), certificate_of(running.stdout)
     )
-
-
-QUESTION = Question(QUERIES, parse_host_credentials)

@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from ipaddress import IPv4Address
 
 from overweave.core.command import Result, query_script
 from overweave.core.frozen import frozen
 
-from .question import Question
+from .parsing import ipv4
+from .question import asks
 
 # The file of systemd-resolved has the servers behind 127.0.0.53.
 FILES = query_script("cat /etc/resolv.conf /run/systemd/resolve/resolv.conf 2>/dev/null; true")
-QUERIES = (
-    FILES,
-    # `getent hosts` asks for an IPv6 address first, and so the name servers, though /etc/hosts has the name.
-    query_script('timeout 2 getent ahostsv4 "$(uname -n)"'),
-)
 
 
 @frozen
@@ -27,24 +22,19 @@ class Names:
     knows_itself: bool | None
 
 
-def parse_dns(results: Sequence[Result]) -> Names:
-    files, own = results
+@asks(
+    FILES,
+    # `getent hosts` asks for an IPv6 address first, and so the name servers, though /etc/hosts has the name.
+    query_script('timeout 2 getent ahostsv4 "$(uname -n)"'),
+)
+def question(files: Result, own: Result) -> Names:
     # getent ends with 2 if nobody knows the name, and timeout with 124 if nobody answers.
     known = {0: True, 2: False, 124: False}.get(own.status)
     return Names(resolvers(files.stdout), known)
 
 
-QUESTION = Question(QUERIES, parse_dns)
-
-
 def resolvers(files: str) -> tuple[IPv4Address, ...]:
     """The name servers in the text of `FILES`."""
-    addresses = []
-    for line in files.splitlines():
-        words = line.split()
-        if len(words) > 1 and words[0] == "nameserver":
-            try:
-                addresses.append(IPv4Address(words[1]))
-            except ValueError:
-                continue
-    return tuple(dict.fromkeys(addresses))
+    lines = (line.split() for line in files.splitlines())
+    servers = (words[1] for words in lines if len(words) > 1 and words[0] == "nameserver")
+    return tuple(dict.fromkeys(IPv4Address(server) for server in servers if ipv4(server)))

@@ -13,7 +13,7 @@ from overweave.core.protocols import Reader
 
 from .absent import Absent
 from .parsing import properties
-from .question import Question
+from .question import asks
 
 UNIT = "docker.service"
 DROP_IN_FOLDER = "/etc/systemd/system/docker.service.d"
@@ -46,18 +46,6 @@ The host's is that of process 1, because the engine's first thread may be one th
 """
 
 NAMESPACES_AGAIN = query_engine_process("sleep 0.5\n" + NAMESPACES)
-
-QUERIES = (
-    query_engine_process('echo "$overweave_unit"'),
-    query("systemctl", "cat", UNIT),
-    query_file('cat "$1"', FORMER_DROP_IN),
-    query_file('cat "$1"', DROP_IN),
-    query_engine_process('cat "/proc/$pid/cmdline" 2>/dev/null'),
-    query_engine_process(NAMESPACES),
-    # The variables that EnvironmentFile= passes to ExecStart, such as $DOCKER_OPTS in Debian's unit.
-    query("grep", "-hsv", "^ *#", "/etc/default/docker", "/etc/sysconfig/docker"),
-)
-
 STORE_FLAG = "--cluster-store="
 
 
@@ -103,7 +91,17 @@ class Unit:
         return basename(self.overridden_by) > basename(DROP_IN)
 
 
-def parse_docker_unit(results: Sequence[Result]) -> Unit | Absent:
+@asks(
+    query_engine_process('echo "$overweave_unit"'),
+    query("systemctl", "cat", UNIT),
+    query_file('cat "$1"', FORMER_DROP_IN),
+    query_file('cat "$1"', DROP_IN),
+    query_engine_process('cat "/proc/$pid/cmdline" 2>/dev/null'),
+    query_engine_process(NAMESPACES),
+    # The variables that EnvironmentFile= passes to ExecStart, such as $DOCKER_OPTS in Debian's unit.
+    query("grep", "-hsv", "^ *#", "/etc/default/docker", "/etc/sysconfig/docker"),
+)
+def question(*results: Result) -> Unit | Absent:
     shown, files, former_drop_in, drop_in, arguments, namespaces, environment = results
     state = properties(shown.stdout)
     # `systemctl cat` prints the other files and fails if a drop-in that systemd has read is gone. A run that
@@ -131,9 +129,6 @@ def parse_docker_unit(results: Sequence[Result]) -> Unit | Absent:
         stray_threads=stray_threads(namespaces.stdout),
         drop_ins=drop_ins,
     )
-
-
-QUESTION = Question(QUERIES, parse_docker_unit)
 
 
 def confirm_stray_threads(unit: Unit | Absent, reader: Reader) -> Unit | Absent:

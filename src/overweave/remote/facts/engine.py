@@ -1,10 +1,9 @@
-"""The engine of a host: its version, its cluster settings, its containers and networks, and its
+"""The engine of a host: its version, its cluster settings, its containers, images and networks, and its
 daemon.json."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
 from dataclasses import field, replace
 from typing import Any
 
@@ -12,6 +11,7 @@ from overweave.core.command import Result, query_file, query_script
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.errors import EngineError, EngineSilent
 from overweave.core.frozen import frozen
+from overweave.core.image_names import listed_name
 from overweave.core.model import ETCD, PROBE_LABEL, SPEC_LABEL
 from overweave.core.protocols import EngineReader, Json, Reader, unless_gone
 from overweave.remote.facts.swarm.nodes import SwarmMembership, parse_member
@@ -20,24 +20,14 @@ from . import attachments
 from .absent import Absent
 from .attachments import Attachment
 from .docker_unit import query_engine_process
-from .images import name_of_image, parse_images
-from .parsing import objects, text, text_map
-from .question import Question
+from .parsing import nested, objects, text, text_at, text_map, texts
+from .question import asks
 
 SWARM_TASK_LABEL = "com.docker.swarm.task.id"
 """The label of a container that a swarm created. The swarm replaces it by itself, and an old one that is
 started again would run beside the new one."""
 MANAGED_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL, SWARM_TASK_LABEL})
 """The labels of containers that no user started."""
-DOCKERD_QUERIES = (
-    # A running engine reports its version itself, and starting the binary takes 0.1 s.
-    query_engine_process(
-        "command -v dockerd >/dev/null || exit\n"
-        "case $overweave_unit in *ActiveState=active*) ;; *) dockerd --version ;; esac"
-    ),
-    # An engine that runs with Consul supports it, and all builds that have Consul have etcd.
-    query_engine_process('grep -qs -- --cluster-store=consul: "/proc/$pid/cmdline" && echo consul etcd'),
-)
 BUILT_WITH = query_script(
     # grep is several times faster if it takes the file for text.
     'has() { LC_ALL=C grep -aqF "libkv/store/$1" "$(command -v dockerd)"; }\n'
@@ -78,13 +68,13 @@ class Engine:
     """
 
     running: bool
-    version: str
-    speaks_consul: bool
-    reason: str
-    containers: tuple[Container, ...]
-    images: frozenset[str]
-    volumes: frozenset[str]
-    networks: tuple[NetworkFact, ...]
+    version: str = ""
+    speaks_consul: bool = False
+    reason: str = ""
+    containers: tuple[Container, ...] = ()
+    images: frozenset[str] = frozenset()
+    volumes: frozenset[str] = frozenset()
+    networks: tuple[NetworkFact, ...] = ()
     id: str = ""
     storage: str = ""
     on_loop: bool = False
@@ -170,10 +160,7 @@ def parse_daemon_json(result: Result) -> DaemonJson:
     return DaemonJson(settings)
 
 
-DAEMON_JSON = Question(
-    (query_file('cat "$1"', "/etc/docker/daemon.json"),),
-    lambda results: parse_daemon_json(results[0]),
-)
+DAEMON_JSON = asks(query_file('cat "$1"', "/etc/docker/daemon.json"))(parse_daemon_json)
 
 
 @frozen
@@ -185,15 +172,20 @@ class Dockerd:
     stores: frozenset[str]
 
 
-def parse_dockerd(results: Sequence[Result]) -> Dockerd | Absent:
-    installed, built_with = results
+@asks(
+    # A running engine reports its version itself, and starting the binary takes 0.1 s.
+    query_engine_process(
+        "command -v dockerd >/dev/null || exit\n"
+        "case $overweave_unit in *ActiveState=active*) ;; *) dockerd --version ;; esac"
+    ),
+    # An engine that runs with Consul supports it, and all builds that have Consul have etcd.
+    query_engine_process('grep -qs -- --cluster-store=consul: "/proc/$pid/cmdline" && echo consul etcd'),
+)
+def dockerd_question(installed: Result, built_with: Result) -> Dockerd | Absent:
     if not installed.ok:
         return Absent("Docker is not installed: there is no dockerd")
     version = installed.stdout.removeprefix("Docker version ").partition(",")[0].strip()
     return Dockerd(version, frozenset(built_with.stdout.split()))
-
-
-DOCKERD = Question(DOCKERD_QUERIES, parse_dockerd)
 
 
 def gather_engine(engine: EngineReader, dockerd: Dockerd | Absent) -> Engine | Absent:
@@ -211,22 +203,16 @@ def with_program(engine: Engine, dockerd: Dockerd) -> Engine:
     )
 
 
-def down(reason: str) -> Engine:
-    return Engine(False, "", False, reason, (), frozenset(), frozenset(), ())
-
-
 def ask_engine(engine: EngineReader) -> Engine:
     """What the engine itself says. `with_program` completes it."""
     try:
         info = engine.info()
     except EngineError as e:
-        return replace(down(e.message), hangs=isinstance(e, EngineSilent))
+        return Engine(running=False, reason=e.message, hangs=isinstance(e, EngineSilent))
     containers, images = engine.containers(), parse_images(engine.images())
     return Engine(
         running=True,
-        version=text(info.get("ServerVersion") or ""),
-        speaks_consul=False,
-        reason="",
+        version=text_at(info, "ServerVersion"),
         containers=tuple(_container(c, engine, images) for c in containers),
         images=frozenset(images),
         volumes=frozenset(text(volume["Name"]) for volume in engine.volumes()),
@@ -237,7 +223,7 @@ def ask_engine(engine: EngineReader) -> Engine:
         root=str(info.get("DockerRootDir") or ""),
         in_containerd=any("containerd.snapshotter" in str(line) for line in info.get("DriverStatus") or ()),
         live_restore=info.get("LiveRestoreEnabled") is True,
-        firewall=str((info.get("FirewallBackend") or {}).get("Driver") or ""),
+        firewall=str(nested(info, "FirewallBackend", "Driver") or ""),
         warnings=tuple(str(w) for w in info.get("Warnings") or ()),
         attachments=attachments.parse_attachments(containers),
         member=parse_member(info),
@@ -256,44 +242,60 @@ def with_stores(engine: Engine | Absent, reader: Reader) -> Engine | Absent:
 def _container(raw: Json, engine: EngineReader, images: dict[str, str]) -> Container:
     container = Container(
         name=text((raw.get("Names") or ["/?"])[0]).lstrip("/"),
-        image=name_of_image(text(raw.get("Image") or ""), text(raw.get("ImageID") or ""), images),
+        image=name_of_image(text_at(raw, "Image"), text_at(raw, "ImageID"), images),
         running=raw.get("State") == "running",
         labels=text_map(raw.get("Labels")),
-        networks=tuple((raw.get("NetworkSettings") or {}).get("Networks") or ()),
+        networks=tuple(nested(raw, "NetworkSettings", "Networks") or ()),
         paused=raw.get("State") == "paused",
-        mode=text((raw.get("HostConfig") or {}).get("NetworkMode") or ""),
-        id=text(raw.get("Id") or ""),
+        mode=text_at(raw, "HostConfig", "NetworkMode"),
+        id=text_at(raw, "Id"),
     )
     if not (container.running or container.paused) or MANAGED_LABELS & container.labels.keys():
         return container
     # The list of containers does not say this. Inspecting one takes 2 ms.
     details = unless_gone(engine.container, container.name) or {}
-    return replace(container, removes_itself=(details.get("HostConfig") or {}).get("AutoRemove") is True)
+    return replace(container, removes_itself=nested(details, "HostConfig", "AutoRemove") is True)
+
+
+def parse_images(listed: object) -> dict[str, str]:
+    """The id of each image by its names: those with a tag come first, then those with a digest."""
+    return {
+        listed_name(name): text_at(image, "Id")
+        for key in ("RepoTags", "RepoDigests")
+        for image in objects(listed)
+        for name in texts(image.get(key))
+        if not name.startswith("<none>")
+    }
+
+
+def name_of_image(shown: str, id_: str, images: dict[str, str]) -> str:
+    """The name of a container's image. An engine shows its id, or the beginning of it, if the container was
+    created with that."""
+    is_id = id_.removeprefix("sha256:").startswith(shown.removeprefix("sha256:"))
+    if not id_ or not is_id or listed_name(shown) in images:
+        return shown
+    return next((name for name, of in images.items() if of == id_), shown)
+
+
+def _pool(raw: Json) -> Pool:
+    reserved = text_map(raw.get("AuxiliaryAddresses"))
+    return Pool(text(raw["Subnet"]), text_at(raw, "IPRange"), text_at(raw, "Gateway"), reserved)
 
 
 def parse_network(raw: Json) -> NetworkFact:
-    configs = list(objects((raw.get("IPAM") or {}).get("Config")))
+    pools = tuple(_pool(c) for c in objects(nested(raw, "IPAM", "Config")) if c.get("Subnet"))
     return NetworkFact(
         id=text(raw["Id"]),
         name=text(raw["Name"]),
-        driver=text(raw.get("Driver") or ""),
-        scope=text(raw.get("Scope") or ""),
-        subnets=tuple(text(c["Subnet"]) for c in configs if c.get("Subnet")),
+        driver=text_at(raw, "Driver"),
+        scope=text_at(raw, "Scope"),
+        subnets=tuple(pool.subnet for pool in pools),
         options=text_map(raw.get("Options")),
         internal=raw.get("Internal") is True,
         attachable=raw.get("Attachable") is True,
         ingress=raw.get("Ingress") is True,
         # An engine's instance gets no labels, and shows {}. The swarm's record without labels shows null.
         instance=raw.get("Ingress") is True and raw.get("Labels") == {},
-        pools=tuple(
-            Pool(
-                text(c["Subnet"]),
-                text(c.get("IPRange") or ""),
-                text(c.get("Gateway") or ""),
-                text_map(c.get("AuxiliaryAddresses")),
-            )
-            for c in configs
-            if c.get("Subnet")
-        ),
+        pools=pools,
         labels=text_map(raw.get("Labels")),
     )

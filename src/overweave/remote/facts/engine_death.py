@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import threading
 from collections.abc import Callable
-from dataclasses import replace
 
 from overweave.core.command import query_script
 from overweave.core.errors import EngineError
@@ -16,7 +15,7 @@ from overweave.core.protocols import Reader
 from overweave.core.render import script
 
 from .docker_unit import UNIT
-from .engine import Engine, down
+from .engine import Engine
 
 QUERY = query_script(script("engine-death.sh"), UNIT)
 LOGGED = re.compile(r'level=(panic|fatal) msg="((?:[^"\\]|\\.)*)"(?: error="((?:[^"\\]|\\.)*))?')
@@ -67,7 +66,7 @@ def await_engine(answer: Callable[[], Engine], reader: Reader, *, active: bool) 
 
 
 def _dead(death: Death) -> Engine:
-    return replace(down(f"it died with `{death.line}`"), last_words=death.line)
+    return Engine(running=False, reason=f"it died with `{death.line}`", last_words=death.line)
 
 
 def _when_done(work: Callable[[], object]) -> threading.Event:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import field
 
 from overweave.core.command import Result, query_script
@@ -11,7 +11,7 @@ from overweave.remote.firewall import iptables, nft
 from overweave.remote.firewall.rules import Table, Tool
 from overweave.remote.firewall.saved import SAVED, Key, parse_saved
 
-from .question import Question
+from .question import asks
 
 LIMIT = 1_400_000
 """How many bytes of rules are read of each kind. Rules after that are ignored. All answers of one round trip
@@ -33,14 +33,6 @@ save() { # iptables or ip6tables, and the variant
 """
 _IPV6 = "# The rules of ip6tables"
 _NFT = 'command -v nft >/dev/null || exit 0; nft "$2" list ruleset | head -c "$1"'
-QUERIES = (
-    query_script("iptables -V"),
-    query_script(_SAVE, str(LIMIT), "nft", _IPV6),
-    query_script(_SAVE, str(LIMIT), "legacy", _IPV6),
-    query_script(_NFT, str(LIMIT), "-j"),
-    query_script(_NFT, str(LIMIT), "-a"),
-    SAVED,
-)
 
 
 @frozen
@@ -58,8 +50,17 @@ class Firewall:
     saved: Mapping[Key, str] = field(default_factory=dict)
 
 
-def parse_firewall(results: Sequence[Result]) -> Firewall:
-    version, of_nft, of_legacy, as_json, listing, files = results
+@asks(
+    query_script("iptables -V"),
+    query_script(_SAVE, str(LIMIT), "nft", _IPV6),
+    query_script(_SAVE, str(LIMIT), "legacy", _IPV6),
+    query_script(_NFT, str(LIMIT), "-j"),
+    query_script(_NFT, str(LIMIT), "-a"),
+    SAVED,
+)
+def question(
+    version: Result, of_nft: Result, of_legacy: Result, as_json: Result, listing: Result, files: Result
+) -> Firewall:
     tool = None
     if version.ok:
         tool = Tool.IPTABLES_NFT if "nf_tables" in version.stdout else Tool.IPTABLES_LEGACY
@@ -80,6 +81,3 @@ def parse_firewall(results: Sequence[Result]) -> Firewall:
     except nft.Unreadable as e:
         problem = problem or str(e)
     return Firewall(tool, tuple(tables), problem, parse_saved(files.stdout, tool))
-
-
-QUESTION = Question(QUERIES, parse_firewall)

@@ -24,6 +24,7 @@ from overweave.remote.stores import consul, etcd
 
 from . import (
     address_unit,
+    before,
     boot_unit,
     credentials,
     declared_networks,
@@ -37,7 +38,6 @@ from . import (
     routing,
     tunnel,
 )
-from . import before as record
 from .absent import Absent
 from .address_unit import AddressUnit
 from .before import Before
@@ -62,25 +62,25 @@ _NOT_ONLY_OURS = (
 )
 _DROP_INS = (basename(docker_unit.DROP_IN), basename(docker_unit.FORMER_DROP_IN))
 QUESTIONS: dict[str, Question[Any]] = {
-    "identity": identity.QUESTION,
-    "interfaces": interfaces.QUESTION,
-    "policy_routes": routing.POLICY_ROUTES,
+    "identity": identity.question,
+    "interfaces": interfaces.question,
+    "policy_routes": routing.policy_routes,
     "daemon_json": engine.DAEMON_JSON,
-    "before": record.QUESTION,
-    "moving": record.MOVING,
-    "rejoining": record.REJOINING,
+    "before": before.question,
+    "moving": before.MOVING,
+    "rejoining": before.REJOINING,
     "drop_in_folder": success_of(query_script(_NOT_ONLY_OURS, docker_unit.DROP_IN_FOLDER, *_DROP_INS)),
     "store_config": output_of(query_script(_FIRST_FILE, consul.CONFIG, etcd.CONFIG)),
-    "boot": boot_unit.QUESTION,
-    "address_unit": address_unit.QUESTION,
-    "credentials": credentials.QUESTION,
-    "backup": backup_timer.QUESTION,
-    "service": store_service.QUESTION,
-    "notes": declared_networks.QUESTION,
-    "node_certificate": certificate.QUESTION,
-    "peers": peers.QUESTION,
-    "tunnel": tunnel.QUESTION,
-    "python": python.QUESTION,
+    "boot": boot_unit.question,
+    "address_unit": address_unit.question,
+    "credentials": credentials.question,
+    "backup": backup_timer.question,
+    "service": store_service.question,
+    "notes": declared_networks.question,
+    "node_certificate": certificate.question,
+    "peers": peers.question,
+    "tunnel": tunnel.question,
+    "python": python.question,
 }
 """The question for each field of `HostFacts` that needs nothing else."""
 ADVERTISE = "--cluster-advertise="
@@ -193,7 +193,7 @@ class HostFacts:
 
 
 def _ask(reader: Reader) -> Answers:
-    return ask_all(reader, docker_unit.QUESTION, engine.DOCKERD, *QUESTIONS.values())
+    return ask_all(reader, docker_unit.question, engine.dockerd_question, *QUESTIONS.values())
 
 
 def _ask_with_engine(reader: Reader) -> tuple[Answers, Engine | Absent]:
@@ -201,7 +201,7 @@ def _ask_with_engine(reader: Reader) -> tuple[Answers, Engine | Absent]:
     it through docker.socket, the one that was too early is asked again."""
     of_engine = meanwhile(lambda: engine.ask_engine(reader.engine))
     answers = _ask(reader)
-    unit, dockerd = answers[docker_unit.QUESTION], answers[engine.DOCKERD]
+    unit, dockerd = answers[docker_unit.question], answers[engine.dockerd_question]
     if isinstance(dockerd, Absent):
         return answers, dockerd
     found = await_engine(of_engine, reader, active=not isinstance(unit, Unit) or unit.active)
@@ -221,7 +221,7 @@ def gather_host(reader: Reader, known: Engine | None = None) -> HostFacts:
         return HostFacts(
             name=name,
             reached_at=reader.reached_at,
-            unit=docker_unit.confirm_stray_threads(answers[docker_unit.QUESTION], reader),
+            unit=docker_unit.confirm_stray_threads(answers[docker_unit.question], reader),
             engine=engine.with_stores(its_engine, reader),
             **{fact: answers[question] for fact, question in QUESTIONS.items()},
         )

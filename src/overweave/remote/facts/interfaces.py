@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 from typing import Any
@@ -14,14 +14,8 @@ from overweave.core.errors import CommandFailed
 from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6
 
-from .parsing import ipv4, objects, text, whole
-from .question import Question
-
-QUERIES = (
-    query("ip", "-json", "-4", "address", "show"),
-    query("ip", "-json", "-4", "route", "show"),
-    query("ip", "-json", "-6", "address", "show", "scope", "global"),
-)
+from .parsing import ipv4, objects, text, text_at, whole
+from .question import asks
 
 
 @frozen
@@ -68,7 +62,12 @@ class Interfaces:
         return next((i for i in self.all if any(str(a.ip) == address for a in i.of_family(address))), None)
 
 
-def parse_interfaces(results: Sequence[Result]) -> Interfaces:
+@asks(
+    query("ip", "-json", "-4", "address", "show"),
+    query("ip", "-json", "-4", "route", "show"),
+    query("ip", "-json", "-6", "address", "show", "scope", "global"),
+)
+def question(*results: Result) -> Interfaces:
     """Raises `CommandFailed` if iproute2 is missing or too old for JSON (before 4.13)."""
     # A kernel without IPv6 may fail the last query.
     for result in results[:2]:
@@ -89,9 +88,6 @@ def parse_interfaces(results: Sequence[Result]) -> Interfaces:
     return Interfaces(tuple(found.values()), tuple(map(_route, unicast)))
 
 
-QUESTION = Question(QUERIES, parse_interfaces)
-
-
 def _interface(link: Mapping[str, Any]) -> Interface:
     name, mtu = text(link["ifname"]), whole(link["mtu"])
     usable = (a for a in link["addr_info"] if a["family"] == "inet" and a["scope"] == "global")
@@ -108,7 +104,7 @@ def _addresses6(link: Mapping[str, Any]) -> tuple[IPv6Interface, ...]:
 def _route(raw: Mapping[str, Any]) -> Route:
     # If there are several next hops, the first one stands for all.
     hop = raw if raw.get("dev") else next(iter(objects(raw.get("nexthops"))), {})
-    router = ipv4(text(hop.get("gateway") or ""))
+    router = ipv4(text_at(hop, "gateway"))
     return Route(
         IPv4Network("0.0.0.0/0" if raw["dst"] == "default" else raw["dst"]),
         text(hop.get("dev", "")),

@@ -138,6 +138,5 @@ def parse_kernel(results: Sequence[Result]) -> Kernel:
 
 
 def _nic(fields: list[str]) -> Nic:
-    interface, name, *rest = fields
-    driver, checksums, *_ = (*rest, "", "")
+    interface, name, driver, checksums, *_ = (*fields, "")
     return Nic(interface, name, driver, {"on": True, "off": False}.get(checksums))

@@ -2,25 +2,45 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import field
 
+from overweave.core.command import query
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Clock, Reader
 
-from . import clock as clocks
 from . import disks, dns, firewall, kernel, systemd, vxlan_devices
-from .clock import Reading
 from .disks import Disk
 from .dns import Names
 from .engine import Engine
 from .firewall import Firewall
 from .host import HostFacts
 from .kernel import Kernel
-from .question import ask_all
+from .question import ask_all, output_of
 from .routing import Flow, RouteLookups, Routing
 from .systemd import Service
 from .vxlan_devices import VxlanDevice
+
+DATE = output_of(query("date", "+%s.%N"))
+
+
+@frozen
+class Reading:
+    """``ahead`` is the host's clock minus this machine's steady one, in seconds. The steady clock starts at
+    any value, so only the difference of two readings has a meaning. A reading may be wrong by ``give``
+    seconds either way."""
+
+    ahead: float
+    give: float
+
+
+def parse_clock(date: str, asked: float, answered: float) -> Reading | None:
+    """``asked`` and ``answered`` are moments of the steady clock. None if ``date`` is no time."""
+    # Not every `date` knows nanoseconds.
+    if not (seconds := re.match(r"[0-9]{1,12}(\.[0-9]{1,9})?(?![0-9])", date, re.ASCII)):
+        return None
+    return Reading(float(seconds[0]) - (asked + answered) / 2, (answered - asked) / 2)
 
 
 @frozen
@@ -53,23 +73,23 @@ def gather_machine(reader: Reader, host: HostFacts, *, clock: Clock, flows: Sequ
     asked = clock.monotonic()
     answers = ask_all(
         reader,
-        clocks.QUESTION,
+        DATE,
         of_kernel,
-        firewall.QUESTION,
+        firewall.question,
         of_disks,
-        dns.QUESTION,
-        systemd.QUESTION,
-        vxlan_devices.QUESTION,
+        dns.question,
+        systemd.question,
+        vxlan_devices.question,
         *lookups.questions,
     )
     answered = clock.monotonic()
     return Machine(
         kernel=answers[of_kernel],
-        firewall=answers[firewall.QUESTION],
+        firewall=answers[firewall.question],
         disks=answers[of_disks],
-        clock=clocks.parse_clock(answers[clocks.QUESTION], asked, answered),
-        names=answers[dns.QUESTION],
-        services=answers[systemd.QUESTION],
+        clock=parse_clock(answers[DATE], asked, answered),
+        names=answers[dns.question],
+        services=answers[systemd.question],
         routing=lookups.routing(reader, answers),
-        vxlans=answers[vxlan_devices.QUESTION],
+        vxlans=answers[vxlan_devices.question],
     )

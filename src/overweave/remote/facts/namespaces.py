@@ -21,8 +21,6 @@ HOST = "host"
 """The name of the host's own namespace."""
 OVERLAYS = "[0-9]*-*"
 """Matches the namespaces of overlay networks."""
-
-
 FOLDER = "/var/run/docker/netns"
 """Docker's folder of namespaces. Those of overlays are named by epoch and id, and sandboxes have random
 names."""

@@ -23,7 +23,7 @@ from . import containers, namespaces
 from .containers import ContainerFact
 from .engine import NetworkFact, parse_network
 from .namespaces import HOST, OVERLAYS, Namespace
-from .parsing import NONSENSE, reason_of, text
+from .parsing import NONSENSE, reason_of, text, text_at
 
 T = TypeVar("T")
 
@@ -146,11 +146,11 @@ def plugs(raw: Json) -> tuple[NetworkEndpoint, ...]:
     """The endpoints in an engine's answer about a network. Raises the errors of `parse_network`."""
     return tuple(
         NetworkEndpoint(
-            id=text(endpoint.get("EndpointID") or ""),
-            name=text(endpoint.get("Name") or ""),
+            id=text_at(endpoint, "EndpointID"),
+            name=text_at(endpoint, "Name"),
             holder="" if text(holder).startswith(NONE_HERE) else text(holder),
-            address=text(endpoint.get("IPv4Address") or ""),
-            mac=text(endpoint.get("MacAddress") or "").lower(),
+            address=text_at(endpoint, "IPv4Address"),
+            mac=text_at(endpoint, "MacAddress").lower(),
         )
         for holder, endpoint in sorted((raw.get("Containers") or {}).items())
     )

@@ -40,14 +40,14 @@ def reason_of(error: Exception) -> str:
 
 @contextlib.contextmanager
 def reading_answer(
-    problem: str, command: str, error: type[OverweaveError] = EngineError, *, host: str = ""
+    problem: str, command: str = "", error: type[OverweaveError] = EngineError, host: str = "", hint: str = ""
 ) -> Iterator[None]:
-    """Parse an answer in this context. If that fails, it raises an ``error`` that begins with ``problem``,
-    gives the reason, and asks the user to report the output of ``command``."""
+    """Parse an answer in this context. If that fails, it raises an ``error`` that begins with ``problem``
+    and gives the reason. With a ``command``, the hint asks the user to report its output."""
     try:
         yield
     except NONSENSE as e:
-        hint = f"please report this with the output of {command}"
+        hint = f"please report this with the output of {command}" if command else hint
         raise error(f"{problem}: {reason_of(e)}", host=host, hint=hint) from e
 
 
@@ -56,6 +56,16 @@ def text(value: object) -> str:
     if not isinstance(value, str):
         raise ValueError(f"{value!r:.80} is no text")
     return one_line(value, TEXT_LIMIT)
+
+
+def nested(raw: Mapping[str, Any], key: str, *inner: str) -> Any:
+    """A value in nested objects. None if one of them is missing or null."""
+    return nested(raw.get(key) or {}, *inner) if inner else raw.get(key)
+
+
+def text_at(raw: Mapping[str, Any], *keys: str) -> str:
+    """The `text` of a `nested` value, "" without one."""
+    return text(nested(raw, *keys) or "")
 
 
 def ipv4(words: str) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
 from overweave.core.command import Result, query_script
@@ -10,20 +10,7 @@ from overweave.core.frozen import frozen
 from overweave.core.render import script
 
 from .dns import FILES, resolvers
-from .question import Question
-
-QUERIES = (
-    query_script(script("came-from.sh") + "came_from"),
-    FILES,
-    # ss shows only connections of the host, and the kernel's table also those of containers. Only addresses
-    # that may be in a private network matter here. A busy web server has many thousands of others.
-    query_script(
-        "{\n"
-        "  ss -Hntu state connected | sed 's/[[:space:]]*$//; s/.*[[:space:]]/=/; s/\\[::ffff://'\n"
-        "  grep -v -m 50000 UNREPLIED /proc/net/nf_conntrack\n"
-        "} 2> /dev/null | grep -oE '=(10|100|172|192)[.][0-9.]+' | sort -u | sed 's/=//; 1000q'"
-    ),
-)
+from .question import asks
 
 
 @frozen
@@ -36,8 +23,19 @@ class Peers:
     connected: tuple[IPv4Address, ...] = ()
 
 
-def parse_peers(results: Sequence[Result]) -> Peers:
-    came_from, files, connected = results
+@asks(
+    query_script(script("came-from.sh") + "came_from"),
+    FILES,
+    # ss shows only connections of the host, and the kernel's table also those of containers. Only addresses
+    # that may be in a private network matter here. A busy web server has many thousands of others.
+    query_script(
+        "{\n"
+        "  ss -Hntu state connected | sed 's/[[:space:]]*$//; s/.*[[:space:]]/=/; s/\\[::ffff://'\n"
+        "  grep -v -m 50000 UNREPLIED /proc/net/nf_conntrack\n"
+        "} 2> /dev/null | grep -oE '=(10|100|172|192)[.][0-9.]+' | sort -u | sed 's/=//; 1000q'"
+    ),
+)
+def question(came_from: Result, files: Result, connected: Result) -> Peers:
     return Peers(
         next(iter(_addresses([came_from.stdout])), None),
         resolvers(files.stdout),
@@ -45,19 +43,12 @@ def parse_peers(results: Sequence[Result]) -> Peers:
     )
 
 
-QUESTION = Question(QUERIES, parse_peers)
-
-
 def _addresses(texts: Iterable[str]) -> Iterable[IPv4Address]:
     for text in texts:
         try:
-            address = ip_address(text.strip().partition("%")[0])
+            found = ip_address(text.strip().partition("%")[0])
         except ValueError:
             continue
-        if isinstance(address, IPv6Address):
-            mapped = address.ipv4_mapped
-            if mapped is None:
-                continue
-            address = mapped
-        if not (address.is_loopback or address.is_multicast or address.is_unspecified):
+        address = found.ipv4_mapped if isinstance(found, IPv6Address) else found
+        if address and not (address.is_loopback or address.is_multicast or address.is_unspecified):
             yield address

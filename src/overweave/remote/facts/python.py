@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from overweave.core.command import query_script
+from overweave.core.command import Result, query_script
 from overweave.core.frozen import frozen
 from overweave.remote.agent import FIND_PYTHON
 
 from .before import FOLDER
-from .question import Question
+from .question import asks
 
 PACKAGES = f"{FOLDER}/python-packages"
 """The packages that came with Python. They are listed apart from the tunnel's, which can go earlier."""
@@ -34,11 +34,7 @@ class Python:
     failed: bool = False
 
 
-def parse_python(text: str) -> Python:
-    words = text.split()
+@asks(query_script(_SCRIPT, PACKAGES, FAILED))
+def question(result: Result) -> Python:
+    words = result.stdout.split()
     return Python("missing" in words, "default" in words, "installed" in words, "failed" in words)
-
-
-QUESTION = Question(
-    (query_script(_SCRIPT, PACKAGES, FAILED),), lambda results: parse_python(results[0].stdout)
-)

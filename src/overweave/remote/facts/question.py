@@ -20,6 +20,11 @@ class Question(Generic[T]):
     parse: Callable[[Sequence[Result]], T]
 
 
+def asks(*queries: Query) -> Callable[[Callable[..., T]], Question[T]]:
+    """Make a question of a parser that has a parameter for the result of each query."""
+    return lambda parse: Question(queries, lambda results: parse(*results))
+
+
 def output_of(query: Query) -> Question[str]:
     return Question((query,), lambda results: results[0].stdout)
 

@@ -23,7 +23,7 @@ from overweave.core.protocols import Reader
 
 from .interfaces import Route
 from .parsing import NONSENSE, ipv4, objects, text
-from .question import Answers, Question, ask_all
+from .question import Answers, Question, ask_all, asks
 
 MAIN = "main"
 NO_ROUTE = "no route"
@@ -183,7 +183,7 @@ class RouteLookups:
 
     def __init__(self, flows: Sequence[Flow]) -> None:
         self._asked = [(flow, lookups(flow, flow.addresses)) for flow in flows if flow.addresses]
-        self.questions: list[Question[Any]] = [TUNNELS, *(question for _, question in self._asked)]
+        self.questions: list[Question[Any]] = [_tunnels, *(question for _, question in self._asked)]
 
     def routing(self, reader: Reader, answers: Answers) -> Routing:
         """Needs one more round trip if an answer is unexpected. Raises `ConnectionProblem`."""
@@ -200,14 +200,14 @@ class RouteLookups:
                 direct = lookups(flow, list(taken), f"fibmatch oif {flow.interface}")
                 suspects.append((flow, taken, matched, direct))
         if not suspects:
-            return Routing(tunnels=answers[TUNNELS])
-        more = ask_all(reader, RULES, SNAT, *(q for _, _, *questions in suspects for q in questions))
+            return Routing(tunnels=answers[_tunnels])
+        more = ask_all(reader, _priorities, _snat, *(q for _, _, *questions in suspects for q in questions))
         detours = (
             detour
             for flow, taken, matched, direct in suspects
             for detour in _detours(flow, taken, _by_address(more[matched]), _by_address(more[direct]))
         )
-        return Routing(tuple(detours), more[RULES], answers[TUNNELS], more[SNAT])
+        return Routing(tuple(detours), more[_priorities], answers[_tunnels], more[_snat])
 
 
 def _is_expected(flow: Flow, lookup: Lookup) -> bool:
@@ -233,7 +233,8 @@ def _detours(
         yield Detour(flow, tuple(addresses), *key)
 
 
-def _parse_rules(results: Sequence[Result]) -> dict[tuple[str, str], int]:
+@asks(*(query_script('ip "$1" -json rule show', family) for family in ("-4", "-6")))
+def _priorities(*results: Result) -> dict[tuple[str, str], int]:
     priorities: dict[tuple[str, str], int] = {}
     for family, result in zip(("-4", "-6"), results, strict=True):
         try:
@@ -244,10 +245,11 @@ def _parse_rules(results: Sequence[Result]) -> dict[tuple[str, str], int]:
     return priorities
 
 
-def parse_policy_routes(results: Sequence[Result]) -> tuple[Route, ...]:
+@asks(query_script(_POLICY_ROUTES))
+def policy_routes(result: Result) -> tuple[Route, ...]:
     """The routes to subnets in all other tables than the main one."""
     routes = []
-    for line in results[0].stdout.splitlines():
+    for line in result.stdout.splitlines():
         # If there are several next hops, the first one stands for all.
         words = line.split()
         after = dict(reversed(list(pairwise(words))))
@@ -257,13 +259,11 @@ def parse_policy_routes(results: Sequence[Result]) -> tuple[Route, ...]:
     return tuple(routes)
 
 
-POLICY_ROUTES = Question((query_script(_POLICY_ROUTES),), parse_policy_routes)
-RULES = Question(tuple(query_script('ip "$1" -json rule show', f) for f in ("-4", "-6")), _parse_rules)
-TUNNELS = Question(
-    (query_script(_TUNNELS),),
-    lambda results: frozenset(one_line(line.partition("/")[0]) for line in results[0].stdout.splitlines()),
-)
-SNAT = Question(
-    (query_script(_SNAT),),
-    lambda results: frozenset(re.findall(r"(?:--to-source|\bto) ([0-9a-f.:]+)", results[0].stdout)),
-)
+@asks(query_script(_TUNNELS))
+def _tunnels(result: Result) -> frozenset[str]:
+    return frozenset(one_line(line.partition("/")[0]) for line in result.stdout.splitlines())
+
+
+@asks(query_script(_SNAT))
+def _snat(result: Result) -> frozenset[str]:
+    return frozenset(re.findall(r"(?:--to-source|\bto) ([0-9a-f.:]+)", result.stdout))

@@ -3,23 +3,13 @@ files."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from overweave.core.command import Result, query
 from overweave.core.frozen import frozen
 
 from .parsing import number, properties
-from .question import Question
+from .question import asks
 
 UNITS = ("docker.service", "docker.socket", "containerd.service")
-
-QUERIES = (
-    query(
-        *("systemctl", "show", *UNITS),
-        *("-p", "Id", "-p", "LoadState", "-p", "ActiveState", "-p", "Result"),
-        *("-p", "NRestarts", "-p", "NeedDaemonReload"),
-    ),
-)
 
 
 @frozen
@@ -34,22 +24,23 @@ class Service:
     outdated: bool
 
 
-def parse_units(results: Sequence[Result]) -> tuple[Service, ...]:
+@asks(
+    query(
+        *("systemctl", "show", *UNITS),
+        *("-p", "Id", "-p", "LoadState", "-p", "ActiveState", "-p", "Result"),
+        *("-p", "NRestarts", "-p", "NeedDaemonReload"),
+    ),
+)
+def question(result: Result) -> tuple[Service, ...]:
     """The units of `UNITS` that the host has."""
-    services = []
-    for block in results[0].stdout.split("\n\n"):
-        state = properties(block)
-        if state.get("Id") in UNITS and state.get("LoadState") == "loaded":
-            services.append(
-                Service(
-                    state["Id"],
-                    state.get("ActiveState", ""),
-                    state.get("Result", ""),
-                    number(state.get("NRestarts", "")) or 0,
-                    state.get("NeedDaemonReload") == "yes",
-                )
-            )
-    return tuple(services)
-
-
-QUESTION = Question(QUERIES, parse_units)
+    return tuple(
+        Service(
+            state["Id"],
+            state.get("ActiveState", ""),
+            state.get("Result", ""),
+            number(state.get("NRestarts", "")) or 0,
+            state.get("NeedDaemonReload") == "yes",
+        )
+        for state in map(properties, result.stdout.split("\n\n"))
+        if state.get("Id") in UNITS and state.get("LoadState") == "loaded"
+    )

@@ -15,7 +15,7 @@ from overweave.remote.packages import OWN as OWN_PACKAGES
 
 from .boot_unit import file_queries, files_there
 from .parsing import ipv4, number, properties, table
-from .question import Question
+from .question import asks
 from .tunnel_detour import Detour, parse_detour
 from .tunnel_files import Entry, Routes, Settings, parse_entries, parse_routes, parse_settings
 
@@ -80,18 +80,6 @@ grep -qx 1 /proc/sys/net/ipv4/ip_forward || echo "net.ipv4.ip_forward is 0"
 iptables -w 10 -C FORWARD -i "$2" -o "$2" -j ACCEPT > /dev/null 2>&1 ||
   echo "iptables lacks its rule in FORWARD"
 """
-QUERIES = (
-    query_script(_TOOLS, *MANAGERS),
-    query_script(_RUNNING, INTERFACE),
-    # Most hosts have no tunnel, and need not wait for systemd.
-    query_file('systemctl show "$2" -p UnitFileState,ActiveState', UNIT_FILE, UNIT),
-    query_file(_UNGUARDED, GUARD, GUARD_UNIT),
-    query_file(_DETOUR, ROUTER),
-    query_file(_STOPS_RELAYING, FOLDER, INTERFACE),
-    query_file("date +%s", UNIT_FILE),
-    OWN_PACKAGES,
-    *file_queries((PEERS, ROUTES, CLOSED, *FILES)),
-)
 
 
 @frozen
@@ -223,7 +211,19 @@ class TunnelFacts:
         return bool(peer.handshake) and self.now - peer.handshake < SESSION_SECONDS
 
 
-def parse_tunnel(results: Sequence[Result]) -> TunnelFacts:
+@asks(
+    query_script(_TOOLS, *MANAGERS),
+    query_script(_RUNNING, INTERFACE),
+    # Most hosts have no tunnel, and need not wait for systemd.
+    query_file('systemctl show "$2" -p UnitFileState,ActiveState', UNIT_FILE, UNIT),
+    query_file(_UNGUARDED, GUARD, GUARD_UNIT),
+    query_file(_DETOUR, ROUTER),
+    query_file(_STOPS_RELAYING, FOLDER, INTERFACE),
+    query_file("date +%s", UNIT_FILE),
+    OWN_PACKAGES,
+    *file_queries((PEERS, ROUTES, CLOSED, *FILES)),
+)
+def question(*results: Result) -> TunnelFacts:
     tools, running, unit, unguarded, detour, relay, now, packages, peers, routes, closed, *files = results
     state = properties(unit.stdout)
     return TunnelFacts(
@@ -242,9 +242,6 @@ def parse_tunnel(results: Sequence[Result]) -> TunnelFacts:
         tuple(dict.fromkeys(unguarded.stdout.split())),
         tuple(one_line(line, 100) for line in relay.stdout.splitlines()),
     )
-
-
-QUESTION = Question(QUERIES, parse_tunnel)
 
 
 def _parse_tools(text: str) -> Tools:

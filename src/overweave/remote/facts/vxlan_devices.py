@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 from overweave.core.command import Result, query
 from overweave.core.frozen import frozen
 
 from .parsing import NONSENSE, objects, text, whole
-from .question import Question
+from .question import asks
 
 LIBNETWORKS = re.compile(r"vx-[0-9a-f]{6}-.+")
 """libnetwork first creates a device in the host's own namespace, with a name made of VNI and network."""
@@ -30,11 +30,12 @@ class VxlanDevice:
     mode: str = ""
 
 
-def parse_devices(results: Sequence[Result]) -> tuple[VxlanDevice, ...]:
+@asks(query("ip", "-json", "-details", "link", "show", "type", "vxlan"))
+def question(result: Result) -> tuple[VxlanDevice, ...]:
     """Those that no engine has made. Empty if the answer can't be read."""
     try:
         # iproute2 prints an empty object for each link that a filter leaves out.
-        devices = [_device(raw) for raw in objects(json.loads(results[0].stdout)) if raw]
+        devices = [_device(raw) for raw in objects(json.loads(result.stdout)) if raw]
     except NONSENSE:
         return ()
     return tuple(device for device in devices if not LIBNETWORKS.fullmatch(device.name))
@@ -49,6 +50,3 @@ def _device(raw: Mapping[str, Any]) -> VxlanDevice:
         up="UP" in raw["flags"],
         mode=next((mode for key, mode in MODES.items() if data.get(key)), ""),
     )
-
-
-QUESTION = Question((query("ip", "-json", "-details", "link", "show", "type", "vxlan"),), parse_devices)

@@ -75,7 +75,7 @@ class InstallPython(InstallPackages):
             return e.message
         except CommandFailed as e:
             why = last_line(e.output) or f"{self.manager} failed"
-        if not why and ask_all(writer, python.QUESTION)[python.QUESTION].missing:
+        if not why and ask_all(writer, python.question)[python.question].missing:
             why = f"{self.packages[0]} is not Python 3.8 or later"
         if why:
             # What can't be removed now stays listed, for the teardown.

@@ -173,7 +173,7 @@ class World:
                 raise AssertionError(f"nobody knows how to do {step!r}")
 
     def _note(self, host, text):
-        connected = declared_networks.parse_declared_networks([_said(text), _said(""), _said("")]).connected
+        connected = declared_networks.question.parse([_said(text), _said(""), _said("")]).connected
         self.notes[host] = replace(self.notes[host], connected=connected, text=text)
 
 

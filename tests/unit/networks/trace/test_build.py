@@ -303,7 +303,7 @@ def test_one_fault_is_at_its_hop_with_its_remedy_and_nothing_else_is_blamed(faul
 def filtered(text):
     empty = [Result(query("true"), 0, "", "")] * 2
     version = Result(query("iptables"), 0, "iptables v1.8.7 (nf_tables)", "")
-    return firewall.parse_firewall([version, Result(query("iptables"), 0, text, ""), *empty, *empty])
+    return firewall.question.parse([version, Result(query("iptables"), 0, text, ""), *empty, *empty])
 
 
 RULES = """\

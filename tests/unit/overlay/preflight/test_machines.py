@@ -16,12 +16,11 @@ from overweave.overlay.preflight.checks import findings
 from overweave.overlay.preflight.kernel import encryption
 from overweave.remote.facts.between.paths import PairFacts, Path, Pings
 from overweave.remote.facts.between.report import Port
-from overweave.remote.facts.clock import Reading
 from overweave.remote.facts.disks import LOGS, RECORDS, Disk
 from overweave.remote.facts.dns import Names
 from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.kernel import Kernel, Nic
-from overweave.remote.facts.machine import Machine
+from overweave.remote.facts.machine import Machine, Reading
 from overweave.remote.facts.systemd import Service
 from overweave.remote.firewall import iptables
 from overweave.remote.firewall.rules import Tool

@@ -10,7 +10,7 @@ from tests.unit.remote.facts.streams import Place
 from overweave.core.command import Result
 from overweave.core.errors import ConnectionProblem, UsageError
 from overweave.remote.facts.store import backup_timer
-from overweave.remote.facts.store.backup_timer import QUERIES, SCRIPT, SERVICE_FILE, BackupUnit
+from overweave.remote.facts.store.backup_timer import SCRIPT, SERVICE_FILE, BackupUnit, question
 from overweave.remote.facts.store.backups import StoredBackup, fetch, list_backups, parse_name
 from overweave.remote.facts.store.snapshot import LONGEST
 
@@ -106,8 +106,8 @@ def test_one_that_is_not_there_or_has_no_end_or_breaks_off_is_told():
 )
 def test_how_the_timer_of_a_host_is(timer, service, newest, found):
     said = (f"{newest}{timer}\n{service}", "script", "", "unit")
-    results = [Result(query, 0, text, "") for query, text in zip(QUERIES, said, strict=True)]
-    timer = backup_timer.parse_backup_timer(results)
+    results = [Result(query, 0, text, "") for query, text in zip(question.queries, said, strict=True)]
+    timer = backup_timer.question.parse(results)
     assert timer.files == {SCRIPT: "script", SERVICE_FILE: "unit"}
     assert (timer.runs, timer.failed, timer.ended, timer.folder, timer.newest, timer.now) == (
         found.runs,

@@ -7,13 +7,12 @@ from overweave.remote.facts.credentials import (
     AUTHORITY,
     ENVIRONMENT,
     OPERATOR,
-    QUERIES,
     Credentials,
     HostCredentials,
     environment_of,
     file_of,
     operator_of,
-    parse_host_credentials,
+    question,
 )
 from overweave.remote.stores.consul import SECRETS, TLS
 from overweave.remote.stores.etcd import TRUSTED
@@ -23,8 +22,8 @@ FILE, LINE = file_of(ALL, server=True), environment_of(ALL)
 
 
 def looked(*texts):
-    return parse_host_credentials(
-        [Result(query, 0, text, "") for query, text in zip(QUERIES, texts, strict=True)]
+    return question.parse(
+        [Result(query, 0, text, "") for query, text in zip(question.queries, texts, strict=True)]
     )
 
 
@@ -56,4 +55,4 @@ def test_a_host_without_any():
 
 
 def test_what_they_print_is_written_down_nowhere():
-    assert all(query.private for query in QUERIES)
+    assert all(query.private for query in question.queries)

@@ -13,14 +13,13 @@ from overweave.core.command import Result, query
 from overweave.core.errors import EngineError
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import (
-    DOCKERD_QUERIES,
     Container,
     DaemonJson,
     NetworkFact,
     Pool,
+    dockerd_question,
     gather_engine,
     parse_daemon_json,
-    parse_dockerd,
 )
 
 from .answers import MISSING, answers
@@ -44,8 +43,8 @@ class Told:
 
 
 def asked(version="Docker version 20.10.5+dfsg1, build 55c4c88\n", stores="consul etcd\n"):
-    return parse_dockerd(
-        answers(DOCKERD_QUERIES, {"dockerd --version": version, "--cluster-store=consul": stores})
+    return dockerd_question.parse(
+        answers(dockerd_question.queries, {"dockerd --version": version, "--cluster-store=consul": stores})
     )
 
 

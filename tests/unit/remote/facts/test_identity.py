@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from overweave.remote.facts.identity import QUERIES, Identity, parse_identity
+from overweave.remote.facts.identity import Identity, question
 
 from .answers import answers
 
@@ -19,4 +19,4 @@ from .answers import answers
     ],
 )
 def test_identity(stdout, identity):
-    assert parse_identity(answers(QUERIES, {"uname -n": stdout})) == identity
+    assert question.parse(answers(question.queries, {"uname -n": stdout})) == identity

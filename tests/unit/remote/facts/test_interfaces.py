@@ -12,14 +12,14 @@ from hypothesis import strategies as st
 
 from overweave.core.command import Result
 from overweave.core.errors import CommandFailed
-from overweave.remote.facts.interfaces import QUERIES, Interface, Route, parse_interfaces
+from overweave.remote.facts.interfaces import Interface, Route, question
 
 CAPTURED = Path(__file__).parent / "captured"
 
 
 def parsed(address, route, address6=""):
-    return parse_interfaces(
-        [Result(q, 0, text, "") for q, text in zip(QUERIES, (address, route, address6), strict=True)]
+    return question.parse(
+        [Result(q, 0, text, "") for q, text in zip(question.queries, (address, route, address6), strict=True)]
     )
 
 
@@ -85,10 +85,12 @@ def test_nothing_at_all_is_no_interfaces():
 
 @pytest.mark.parametrize("failing", [0, 1])
 def test_an_iproute2_that_knows_no_json_is_refused(failing):
-    results = [Result(q, 0, "[]", "") for q in QUERIES]
-    results[failing] = Result(QUERIES[failing], 255, "", 'Option "-json" is unknown, try "ip -help".\n')
+    results = [Result(q, 0, "[]", "") for q in question.queries]
+    results[failing] = Result(
+        question.queries[failing], 255, "", 'Option "-json" is unknown, try "ip -help".\n'
+    )
     with pytest.raises(CommandFailed) as caught:
-        parse_interfaces(results)
+        question.parse(results)
     assert str(caught.value) == (
         f"`ip -json -4 {('address', 'route')[failing]} show` ended with exit code 255:\n"
         '    Option "-json" is unknown, try "ip -help".\n'

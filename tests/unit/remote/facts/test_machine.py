@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from overweave.core.command import Result, query
-from overweave.remote.facts import clock, disks, dns, firewall, kernel, parsing, systemd
+from overweave.remote.facts import disks, dns, firewall, kernel, machine, parsing, systemd
 from overweave.remote.facts.disks import Disk
 from overweave.remote.facts.dns import Names
 from overweave.remote.facts.kernel import Kernel, Nic
@@ -135,8 +135,8 @@ def test_images_that_containerd_keeps_are_on_its_disk(tmp_path, quoted):
      ("9" * 20, None), (MISSING, None)],
 )  # fmt: skip
 def test_the_time_is_that_in_the_middle_of_the_question(said, ahead):
-    date = clock.QUESTION.parse(answers(clock.QUESTION.queries, {"date": said}))
-    reading = clock.parse_clock(date, asked=100, answered=120)
+    date = machine.DATE.parse(answers(machine.DATE.queries, {"date": said}))
+    reading = machine.parse_clock(date, asked=100, answered=120)
     if ahead is None:
         assert reading is None
     else:
@@ -159,7 +159,7 @@ def test_the_time_is_that_in_the_middle_of_the_question(said, ahead):
     ],
 )
 def test_names(files, own, found):
-    assert dns.parse_dns(answers(dns.QUERIES, {"resolv.conf": files, "getent": own})) == found
+    assert dns.question.parse(answers(dns.question.queries, {"resolv.conf": files, "getent": own})) == found
 
 
 SHOWN = """\
@@ -183,7 +183,7 @@ ActiveState=inactive
 
 
 def test_services():
-    assert systemd.parse_units(answers(systemd.QUERIES, {"systemctl": SHOWN})) == (
+    assert systemd.question.parse(answers(systemd.question.queries, {"systemctl": SHOWN})) == (
         Service("docker.service", "failed", "start-limit-hit", 3, True),
         Service("docker.socket", "active", "success", 0, False),
     )
@@ -213,7 +213,7 @@ RULES = "*filter\n:INPUT DROP [0:0]\n-A INPUT -p udp -j DROP\nCOMMIT\n"
     ],
 )  # fmt: skip
 def test_firewalls(told, tool, tables, problem):
-    found = firewall.parse_firewall(answers(firewall.QUERIES, told))
+    found = firewall.question.parse(answers(firewall.question.queries, told))
     assert (found.tool, [(t.tool, t.name) for t in found.tables], found.problem) == (tool, tables, problem)
 
 
@@ -232,10 +232,10 @@ LINES = st.sampled_from(
 PARSERS = {
     kernel.parse_kernel: 4,
     disks.parse_disks: 1,
-    lambda results: clock.parse_clock(results[0].stdout, 1, 2): 1,
-    dns.parse_dns: 2,
-    systemd.parse_units: 1,
-    firewall.parse_firewall: 6,
+    lambda results: machine.parse_clock(results[0].stdout, 1, 2): 1,
+    dns.question.parse: 2,
+    systemd.question.parse: 1,
+    firewall.question.parse: 6,
 }
 
 

@@ -9,15 +9,15 @@ import pytest
 from overweave.core.command import Result
 from overweave.remote import certificates
 from overweave.remote.certificates import HOST_DAYS, SKEW, Wanted
-from overweave.remote.facts.swarm.certificate import QUERIES, parse_node_certificate
+from overweave.remote.facts.swarm.certificate import question
 
 NOW = certificates.now()
 TEXT = certificates.new_ca(NOW).issue(Wanted("host1", "10.0.0.11"), NOW)
 
 
 def at(time, text=TEXT, data_path=""):
-    return parse_node_certificate(
-        [Result(QUERIES[0], 0, f"{int(time.timestamp())}\n{data_path}\n{text}", "")]
+    return question.parse(
+        [Result(question.queries[0], 0, f"{int(time.timestamp())}\n{data_path}\n{text}", "")]
     )
 
 
@@ -49,4 +49,4 @@ def test_an_engine_that_runs_has_the_next_one_by_four_fifths_of_its_life(days, l
 
 @pytest.mark.parametrize("text", ["", "soon\n\n" + TEXT, "1\n\nnothing", "9" * 40 + "\n\n" + TEXT])
 def test_what_makes_no_sense_is_none(text):
-    assert parse_node_certificate([Result(QUERIES[0], 0, text, "")]) is None
+    assert question.parse([Result(question.queries[0], 0, text, "")]) is None

@@ -10,15 +10,15 @@ import pytest
 
 from overweave.core.command import Result, query_script
 from overweave.core.render import script
-from overweave.remote.facts.peers import QUERIES, Peers, parse_peers
+from overweave.remote.facts.peers import Peers, question
 
 
 def results(*outputs):
-    return [Result(query, 0, text, "") for query, text in zip(QUERIES, outputs, strict=True)]
+    return [Result(query, 0, text, "") for query, text in zip(question.queries, outputs, strict=True)]
 
 
 def test_addresses_are_told_apart_by_what_they_are_for():
-    assert parse_peers(
+    assert question.parse(
         results("172.18.0.5", "nameserver 10.0.0.2\n", "10.0.0.7\n127.0.0.1\nnonsense\n")
     ) == Peers(IPv4Address("172.18.0.5"), (IPv4Address("10.0.0.2"),), (IPv4Address("10.0.0.7"),))
 
@@ -28,7 +28,7 @@ def test_addresses_are_told_apart_by_what_they_are_for():
     [("::ffff:172.18.0.5", IPv4Address("172.18.0.5")), ("fe80::1%eth0", None), ("", None), ("UNKNOWN", None)],
 )
 def test_ssh_may_come_from_an_address_of_the_other_kind_or_from_nowhere(printed, address):
-    assert parse_peers(results(printed, "", "")).came_from == address
+    assert question.parse(results(printed, "", "")).came_from == address
 
 
 def test_where_ssh_comes_from_is_known_behind_programs_that_drop_the_variable():

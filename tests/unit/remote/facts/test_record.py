@@ -9,13 +9,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from overweave.core.command import Result, query
-from overweave.remote.facts.before import Before, parse_record
+from overweave.remote.facts.before import Before, question
 
 NAMES = st.frozensets(st.text(max_size=8), max_size=4)
 
 
 def read(text, status=0):
-    return parse_record(Result(query("cat"), status, text, ""))
+    return question.parse([Result(query("cat"), status, text, "")])
 
 
 @given(st.builds(Before, NAMES, NAMES, st.booleans(), st.booleans()))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from overweave.core.command import Result
-from overweave.remote.facts.store.service import QUERIES, VERSION, StoreService, parse_service, version
+from overweave.remote.facts.store.service import VERSION, StoreService, question, version
 
 RUNS = """\
 /usr/bin/consul
@@ -23,7 +23,7 @@ b
 
 
 def parsed(text):
-    return parse_service([Result(QUERIES[0], 0, text, "")])
+    return question.parse([Result(question.queries[0], 0, text, "")])
 
 
 def test_a_service_that_runs():

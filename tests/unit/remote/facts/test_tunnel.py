@@ -10,12 +10,11 @@ import pytest
 
 from overweave.remote.facts.tunnel import (
     CONFIG,
-    QUERIES,
     RunningTunnel,
     Tools,
     TunnelFacts,
     TunnelPeer,
-    parse_tunnel,
+    question,
 )
 from overweave.remote.facts.tunnel_files import Entry, parse_entries
 
@@ -47,7 +46,7 @@ def printed_by_a_host_with(dump, folder):
     program = folder / "wg"
     program.write_text(f"#!/bin/sh\n[ \"$*\" = 'show overweave0 dump' ] && cat {folder}/dump\n")
     program.chmod(0o755)
-    query = next(query for query in QUERIES if "wg show" in query.shell())
+    query = next(query for query in question.queries if "wg show" in query.shell())
     environment = os.environ | {"PATH": f"{folder}:{os.environ['PATH']}"}
     return subprocess.run(query.words, env=environment, capture_output=True, text=True, check=True).stdout
 
@@ -56,13 +55,13 @@ def test_no_secret_leaves_the_host(tmp_path):
     printed = printed_by_a_host_with(DUMP, tmp_path)
     assert "PRIVATE=" not in printed
     assert "SHARED=" not in printed
-    facts = parse_tunnel(answers(QUERIES, {"wg show": printed}))
+    facts = question.parse(answers(question.queries, {"wg show": printed}))
     assert facts == TunnelFacts(running=RunningTunnel(OWN, 51820, PEERS))
 
 
 def test_a_host_without_the_interface_has_no_running_tunnel(tmp_path):
     assert printed_by_a_host_with("", tmp_path) == ""
-    assert parse_tunnel(answers(QUERIES, {})) == TunnelFacts()
+    assert question.parse(answers(question.queries, {})) == TunnelFacts()
 
 
 def test_the_files_the_unit_and_the_packages_are_read():
@@ -72,7 +71,7 @@ def test_the_files_the_unit_and_the_packages_are_read():
         "/peers.conf": "[Peer]\n",
         "/packages": "wireguard-tools\nwireguard-go\n",
     }
-    assert parse_tunnel(answers(QUERIES, told)) == TunnelFacts(
+    assert question.parse(answers(question.queries, told)) == TunnelFacts(
         files={CONFIG: "port=51820\n"},
         peers="[Peer]\n",
         enabled=True,
@@ -96,7 +95,7 @@ def test_the_files_the_unit_and_the_packages_are_read():
     ],
 )
 def test_wireguard_needs_its_tools_and_the_kernel_or_a_program(words, tools, complete):
-    found = parse_tunnel(answers(QUERIES, {"command -v nft": words})).tools
+    found = question.parse(answers(question.queries, {"command -v nft": words})).tools
     assert (found, found.complete) == (tools, complete)
 
 

@@ -14,10 +14,9 @@ from overweave.remote.facts.docker_unit import (
     DROP_IN,
     DROP_IN_FOLDER,
     FORMER_DROP_IN,
-    QUERIES,
     effective,
     exec_starts,
-    parse_docker_unit,
+    question,
 )
 
 from .answers import answers
@@ -51,7 +50,7 @@ def drop_in(path, text):
 
 def parsed(cat, shown=SHOWN, **more):
     defaults = {'echo "$overweave_unit"': shown, "systemctl cat": cat}
-    return parse_docker_unit(answers(QUERIES, defaults | more))
+    return question.parse(answers(question.queries, defaults | more))
 
 
 def test_the_captured_unit_of_debian_11_with_our_drop_in():
@@ -262,9 +261,9 @@ def test_no_answer_breaks_the_parser_other_than_as_the_caller_expects(said):
     texts = [(status, "\n".join(lines)) for status, lines in said]
     results = [
         type(r)(r.command, *(texts[i % len(texts)] if texts else (0, "")), "")
-        for i, r in enumerate(answers(QUERIES, {}))
+        for i, r in enumerate(answers(question.queries, {}))
     ]
     try:
-        parse_docker_unit(results)
+        question.parse(results)
     except (ValueError, KeyError, TypeError, AttributeError):
         return

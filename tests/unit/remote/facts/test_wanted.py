@@ -7,11 +7,11 @@ import subprocess
 import pytest
 
 from overweave.core.command import Result, query
-from overweave.remote.facts.declared_networks import QUERIES, DeclaredState, note, parse_declared_networks
+from overweave.remote.facts.declared_networks import DeclaredState, note, question
 
 
 def said(*texts):
-    return parse_declared_networks([Result(query("x"), 0, text, "") for text in texts])
+    return question.parse([Result(query("x"), 0, text, "") for text in texts])
 
 
 def test_what_was_noted_is_read_again():
@@ -31,7 +31,7 @@ def test_shims_are_read_from_their_units(tmp_path):
     (tmp_path / "overweave-shim-lan.service").write_text("[Unit]\nDescription=x\n")
     (tmp_path / "overweave-shim-b.c.service").write_text("two\n")
     (tmp_path / "other.service").write_text("three\n")
-    words = [str(tmp_path) if w == "/etc/systemd/system" else w for w in QUERIES[1].words]
+    words = [str(tmp_path) if w == "/etc/systemd/system" else w for w in question.queries[1].words]
     told = subprocess.run(words, capture_output=True, text=True, check=True).stdout
     assert said("", told, "overweave-shim-lan.service\n") == DeclaredState(
         shims={"lan": "[Unit]\nDescription=x\n", "b.c": "two\n"}, run=frozenset({"lan"})

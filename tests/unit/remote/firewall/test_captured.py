@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from overweave.core.command import Result, query
-from overweave.remote.facts.firewall import parse_firewall
+from overweave.remote.facts.firewall import question
 from overweave.remote.firewall.rules import Tool
 
 from .packets import packet as between
@@ -28,7 +28,7 @@ def captured(name):
     for kind in ("iptables", "legacy", "json", "nft", "saved"):
         path = CAPTURED / f"{name}.{kind}"
         answers.append(path.read_text() if path.exists() else "")
-    return parse_firewall([Result(query("x"), 0, text, "") for text in answers])
+    return question.parse([Result(query("x"), 0, text, "") for text in answers])
 
 
 def packet(text, peer="10.96.3.12"):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import field
 from datetime import UTC, datetime
 
@@ -11,7 +11,7 @@ from overweave.core.frozen import frozen
 from overweave.remote.facts.before import FOLDER as STATE_FOLDER
 from overweave.remote.facts.boot_unit import file_queries, files_there
 from overweave.remote.facts.parsing import number, properties
-from overweave.remote.facts.question import Question
+from overweave.remote.facts.question import asks
 
 from .backups import NAME, StoredBackup, parse_name
 
@@ -22,6 +22,8 @@ SCRIPT = f"{FOLDER}/save-store.sh"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 SERVICE_FILE = f"/etc/systemd/system/{SERVICE}"
 FILES = (SCRIPT, UNIT_FILE, SERVICE_FILE)
+LATEST = 1 << 36
+"""In seconds, in the year 4147. A later time can't be right."""
 _SCRIPT = """\
 [ -e "$1" ] || exit 0
 date +%s
@@ -32,8 +34,6 @@ shift 2
 systemctl show "$@" -p UnitFileState,ActiveState,LastTriggerUSec,InactiveEnterTimestampMonotonic,Result
 """
 """Each program takes time, so the script ends at once on most hosts, which have no server of the store."""
-
-QUERIES = (query_script(_SCRIPT, SERVICE_FILE, NAME, UNIT, SERVICE), *file_queries(FILES))
 
 
 @frozen
@@ -58,8 +58,8 @@ class BackupUnit:
     now: datetime | None = None
 
 
-def parse_backup_timer(results: Sequence[Result]) -> BackupUnit:
-    about, *files = results
+@asks(query_script(_SCRIPT, SERVICE_FILE, NAME, UNIT, SERVICE), *file_queries(FILES))
+def question(about: Result, *files: Result) -> BackupUnit:
     now, folder, name, shown, *_ = [*about.stdout.split("\n", 3), "", "", ""]
     timer, _, service = shown.partition("\n\n")
     timer_state, service_state = properties(timer), properties(service)
@@ -74,10 +74,3 @@ def parse_backup_timer(results: Sequence[Result]) -> BackupUnit:
         newest=parse_name(name),
         now=None if seconds is None or seconds > LATEST else datetime.fromtimestamp(seconds, UTC),
     )
-
-
-QUESTION = Question(QUERIES, parse_backup_timer)
-
-
-LATEST = 1 << 36
-"""In seconds, in the year 4147. A later time can't be right."""

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from contextlib import closing
 from datetime import UTC, datetime
 
-from overweave.core.command import Result, query, query_script
+from overweave.core.command import query, query_script
 from overweave.core.errors import ConnectionProblem, UsageError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Reader
@@ -57,15 +56,8 @@ def list_backups(reader: Reader, folder: str) -> tuple[StoredBackup, ...]:
     Raises `ConnectionProblem` if the host can't be reached.
     """
     (answer,) = reader.ask(query_script(LIST, folder, NAME, str(MOST)))
-    return tuple(_parse(answer))
-
-
-def _parse(answer: Result) -> Iterator[StoredBackup]:
-    for line in answer.stdout.splitlines():
-        size, _, name = line.partition(" ")
-        backup = parse_name(name, number(size))
-        if backup is not None:
-            yield backup
+    lines = (line.partition(" ") for line in answer.stdout.splitlines())
+    return tuple(backup for size, _, name in lines if (backup := parse_name(name, number(size))))
 
 
 def fetch(reader: Reader, folder: str, name: str) -> bytes:

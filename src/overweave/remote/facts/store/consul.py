@@ -14,7 +14,7 @@ from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.core.protocols import Json
 from overweave.core.store_protocols import ClusterStore
-from overweave.remote.facts.parsing import LARGEST, reading_answer, text
+from overweave.remote.facts.parsing import LARGEST, nested, reading_answer, text, text_at
 
 from .records import NODES
 
@@ -104,7 +104,15 @@ class Node:
 
 def agent(store: ClusterStore) -> Agent:
     with _reading("what an agent says of itself"):
-        return _agent(store.agent())
+        raw = store.agent()
+        config, raft = raw["Config"], nested(raw, "Stats", "raft")
+        return Agent(
+            name=text(config["NodeName"]),
+            id=text(config["NodeID"]),
+            version=text(config["Version"]),
+            server=config["Server"] is True,
+            raft=_raft(raft) if raft else None,
+        )
 
 
 def members(store: ClusterStore) -> tuple[ConsulMember, ...]:
@@ -124,8 +132,7 @@ def peers_as_known(store: ClusterStore) -> tuple[Peer, ...]:
 def nodes(store: ClusterStore) -> tuple[Node, ...]:
     with _reading("a node of the catalog"):
         return tuple(
-            Node(text(raw.get("ID") or ""), text(raw["Node"]), text(raw.get("Address") or ""))
-            for raw in store.catalog()
+            Node(text_at(raw, "ID"), text(raw["Node"]), text_at(raw, "Address")) for raw in store.catalog()
         )
 
 
@@ -133,7 +140,7 @@ def leases(store: ClusterStore) -> tuple[Lease, ...]:
     engines = {id_: one_line(key.removeprefix(NODES), 100) for key, id_ in store.holders(NODES).items()}
     with _reading("a session"):
         return tuple(
-            Lease(text(raw["ID"]), engines.get(raw["ID"], ""), text(raw["Node"]), text(raw.get("TTL") or ""))
+            Lease(text(raw["ID"]), engines.get(raw["ID"], ""), text(raw["Node"]), text_at(raw, "TTL"))
             for raw in store.sessions()
         )
 
@@ -174,8 +181,8 @@ def _member(raw: Json) -> ConsulMember:
         address=text(raw["Addr"]),
         state=STATES[state] if isinstance(state, int) and state in STATES else one_line(state, 20),
         server=tags.get("role") == "consul",
-        id=text(tags.get("id") or ""),
-        version=text(tags.get("build") or "").partition(":")[0],
+        id=text_at(tags, "id"),
+        version=text_at(tags, "build").partition(":")[0],
     )
 
 
@@ -185,18 +192,6 @@ def _peers(servers: list[Json]) -> tuple[Peer, ...]:
             Peer(text(raw["ID"]), text(raw["Address"]), raw["Leader"] is True, raw["Voter"] is True)
             for raw in servers
         )
-
-
-def _agent(raw: Json) -> Agent:
-    config = raw["Config"]
-    raft = (raw.get("Stats") or {}).get("raft")
-    return Agent(
-        name=text(config["NodeName"]),
-        id=text(config["NodeID"]),
-        version=text(config["Version"]),
-        server=config["Server"] is True,
-        raft=None if not raft else _raft(raft),
-    )
 
 
 def _raft(raw: Json) -> Raft:

@@ -10,7 +10,7 @@ from overweave.core.errors import StoreError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Json
 from overweave.core.store_protocols import EtcdStore
-from overweave.remote.facts.parsing import ipv4, reading_answer, text, texts, whole
+from overweave.remote.facts.parsing import ipv4, reading_answer, text, text_at, texts, whole
 
 from . import etcd_keys
 from .etcd_keys import Keys
@@ -80,7 +80,7 @@ def _member(raw: Json) -> EtcdMember:
     client = urlsplit(next(iter(texts(raw.get("clientURLs"))), ""))
     return EtcdMember(
         id=text(raw["id"]),
-        name=text(raw.get("name") or ""),
+        name=text_at(raw, "name"),
         address=peer.netloc,
         client=ipv4(client.hostname or ""),
     )

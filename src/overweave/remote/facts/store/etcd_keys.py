@@ -14,7 +14,7 @@ from typing import Any
 
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
-from overweave.remote.facts.parsing import NONSENSE, reason_of, whole
+from overweave.remote.facts.parsing import reading_answer, whole
 
 LONGEST = 64 << 20
 """The most bytes of the file. The key of an endpoint takes 1 kB."""
@@ -41,7 +41,7 @@ class Keys:
     @property
     def tree(self) -> dict[str, bytes]:
         """In the form of `KeyValue`."""
-        return {key: backup.value.encode() for key, backup in self.kept.items()}
+        return {key: stored.value.encode() for key, stored in self.kept.items()}
 
 
 def of_answer(index: int, node: Any) -> Keys:
@@ -52,18 +52,16 @@ def of_answer(index: int, node: Any) -> Keys:
 
 def pack(keys: Keys) -> bytes:
     """The bytes of the file."""
-    document = {"index": keys.index, "keys": {key: asdict(backup) for key, backup in keys.kept.items()}}
+    document = {"index": keys.index, "keys": {key: asdict(stored) for key, stored in keys.kept.items()}}
     return (json.dumps(document, indent=1) + "\n").encode()
 
 
 def unpack(data: bytes) -> Keys:
     """Read the bytes from `pack`. Raises `UsageError` for any others."""
-    try:
+    with reading_answer("the keys in the backup make no sense", error=UsageError):
         document = json.loads(data)
         kept = {_key(key): _kept(saved, "created", "modified") for key, saved in document["keys"].items()}
         return Keys(whole(document["index"]), kept)
-    except NONSENSE as e:
-        raise UsageError(f"the keys in the backup make no sense: {reason_of(e)}") from e
 
 
 def _leaves(node: Any) -> Iterator[tuple[str, StoredKey]]:

@@ -64,43 +64,31 @@ def mask_key(subnet: IPv4Network) -> str:
     return f"{SUBNETS}{subnet}/"
 
 
-def network(network_wanted: Overlay) -> bytes:
+def network(wanted: Overlay) -> bytes:
     generic: dict[str, Any] = {
         "com.docker.network.enable_ipv6": False,
-        "com.docker.network.generic": dict(network_wanted.options),
+        "com.docker.network.generic": dict(wanted.options),
     }
-    if network_wanted.internal:
+    if wanted.internal:
         generic["com.docker.network.internal"] = True
     config = [
         {"PreferredPool": str(s.subnet), "SubPool": "", "Gateway": "", "AuxAddresses": None}
-        for s in network_wanted.segments
+        for s in wanted.segments
     ]
-    info = [
-        {
-            "IPAMData": _json(
-                {
-                    "AddressSpace": SPACE,
-                    "Gateway": f"{s.gateway}/{s.subnet.prefixlen}",
-                    "Pool": str(s.subnet),
-                }
-            ),
-            "PoolID": f"{SPACE}/{s.subnet}",
-        }
-        for s in network_wanted.segments
-    ]
+    info = [{"IPAMData": _ipam_data(s), "PoolID": f"{SPACE}/{s.subnet}"} for s in wanted.segments]
     return _bytes(
         {
             "addrSpace": SPACE,
             "attachable": False,
             "configFrom": "",
             "configOnly": False,
-            **({"created": network_wanted.created} if network_wanted.created else {}),
+            **({"created": wanted.created} if wanted.created else {}),
             "enableIPv6": False,
             "generic": generic,
-            "id": network_wanted.id,
+            "id": wanted.id,
             "inDelete": False,
             "ingress": False,
-            "internal": network_wanted.internal,
+            "internal": wanted.internal,
             "ipamOptions": None,
             "ipamType": "default",
             "ipamV4Config": _json(config),
@@ -108,7 +96,7 @@ def network(network_wanted: Overlay) -> bytes:
             "labels": None,
             "loadBalancerIP": "",
             "loadBalancerMode": "NAT",
-            "name": network_wanted.name,
+            "name": wanted.name,
             "networkType": "overlay",
             "persist": True,
             "postIPv6": False,
@@ -117,15 +105,20 @@ def network(network_wanted: Overlay) -> bytes:
     )
 
 
-def overlay(network_wanted: Overlay) -> bytes:
+def _ipam_data(segment: Segment) -> str:
+    gateway = f"{segment.gateway}/{segment.subnet.prefixlen}"
+    return _json({"AddressSpace": SPACE, "Gateway": gateway, "Pool": str(segment.subnet)})
+
+
+def overlay(wanted: Overlay) -> bytes:
     """The record of the overlay driver."""
     return _bytes(
         {
-            "mtu": int(network_wanted.options.get(MTU_OPTION, 0)),
+            "mtu": int(wanted.options.get(MTU_OPTION, 0)),
             "secure": False,
             "subnets": [
                 {"SubnetIP": str(s.subnet), "GwIP": f"{s.gateway}/{s.subnet.prefixlen}", "Vni": s.vni}
-                for s in network_wanted.segments
+                for s in wanted.segments
             ],
         }
     )

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
-from overweave.remote.facts.parsing import NONSENSE, objects, text, whole
+from overweave.remote.facts.parsing import NONSENSE, objects, text, text_at, whole
 
 from . import address_mask
 from .address_mask import AddressMask, number_of
@@ -156,8 +156,8 @@ def _endpoint(parts: list[str], raw: Any) -> Endpoint:
         name=text(raw["name"]),
         network=text(parts[0]),
         address=str(IPv4Interface(text(interface["addr"])).ip) if interface.get("addr") else "",
-        mac=text(interface.get("mac") or "").lower(),
-        locator=text(raw.get("locator") or ""),
+        mac=text_at(interface, "mac").lower(),
+        locator=text_at(raw, "locator"),
     )
 
 

@@ -23,7 +23,7 @@ from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.machine import root_of
 from overweave.remote.facts.namespaces import Namespace
-from overweave.remote.facts.parsing import reading_answer, text, text_map, texts
+from overweave.remote.facts.parsing import nested, reading_answer, text, text_at, text_map, texts
 
 ID = re.compile(r"[0-9a-f]{64}")
 CREATED = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?Z")
@@ -128,8 +128,8 @@ def parse_places(
     container. ``anonymous`` and ``outside`` are the lines from `ANONYMOUS` and `OUTSIDE`. Raises
     `ValueError`, or an error like it, if the answer makes no sense."""
     id_ = _id(raw["Id"])
-    labels = text_map((raw.get("Config") or {}).get("Labels"))
-    sandbox = text(raw["NetworkSettings"].get("SandboxID") or "")
+    labels = text_map(nested(raw, "Config", "Labels"))
+    sandbox = text_at(raw["NetworkSettings"], "SandboxID")
     networks = raw["NetworkSettings"].get("Networks") or {}
     for name, endpoint in networks.items():
         if not endpoint.get("EndpointID") or text(endpoint["NetworkID"]) not in overlays:
@@ -143,10 +143,10 @@ def parse_places(
             # A container that shares the network of another one has no endpoint of its own.
             sandbox=_id(sandbox),
             address=str(IPv4Address(text(endpoint["IPAddress"]))),
-            mac=text(endpoint.get("MacAddress") or "").lower(),
+            mac=text_at(endpoint, "MacAddress").lower(),
             aliases=texts(endpoint.get("Aliases")),
             anonymous=id_ in anonymous,
-            created=created if CREATED.fullmatch(created := text(raw.get("Created") or "")) else "",
+            created=created if CREATED.fullmatch(created := text_at(raw, "Created")) else "",
             ours=bool({PROBE_LABEL, SPEC_LABEL} & labels.keys()),
             outside=f"gateway_{sandbox[:12]}" in outside,
             networks=len(networks),

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 
 from overweave.core.command import Result, query_script
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Reader
 from overweave.remote.facts.boot_unit import LIMIT
 from overweave.remote.facts.parsing import properties
-from overweave.remote.facts.question import Question
+from overweave.remote.facts.question import asks
 from overweave.remote.stores.consul import DATA
 
 UNIT = "overweave-consul.service"
@@ -29,7 +28,6 @@ echo "exe=$(readlink "/proc/$pid/exe")"
 echo
 [ ! -e "$1" ] || head -c "$5" "$1"
 """
-QUERIES = (query_script(_SCRIPT, UNIT_FILE, DATA, UNIT, MADE_FROM, str(LIMIT)),)
 VERSION = query_script("timeout 20 consul version 2>&1 | head -n 1 | head -c 200")
 SAID = re.compile(r"Consul v(\d{1,6}(?:\.\d{1,6}){1,2})")
 PROGRAM = re.compile(r"/[A-Za-z0-9_./+-]{1,200}")
@@ -55,8 +53,9 @@ class StoreService:
     replaced: bool = False
 
 
-def parse_service(results: Sequence[Result]) -> StoreService:
-    program, _, rest = results[0].stdout.partition("\n")
+@asks(query_script(_SCRIPT, UNIT_FILE, DATA, UNIT, MADE_FROM, str(LIMIT)))
+def question(result: Result) -> StoreService:
+    program, _, rest = result.stdout.partition("\n")
     about, _, unit = rest.partition("\n\n")
     state = properties(about)
     return StoreService(
@@ -68,9 +67,6 @@ def parse_service(results: Sequence[Result]) -> StoreService:
         data="data" in state,
         replaced=state.get("exe", "").endswith(" (deleted)"),
     )
-
-
-QUESTION = Question(QUERIES, parse_service)
 
 
 def version(reader: Reader) -> str:

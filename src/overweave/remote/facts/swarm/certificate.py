@@ -5,7 +5,6 @@ They can be read even while the engine is down or a locked manager, when nothing
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from overweave.core.command import Result
@@ -13,7 +12,7 @@ from overweave.core.frozen import frozen
 from overweave.remote import certificates
 from overweave.remote.facts.docker_unit import query_engine_process
 from overweave.remote.facts.parsing import ip
-from overweave.remote.facts.question import Question
+from overweave.remote.facts.question import asks
 
 _SCRIPT = """\
 # A running engine has this file open. With userns-remap, its folder is inside the data-root.
@@ -31,7 +30,6 @@ test ! -e "$file" || {
   head -c 65536 "$file"
 }
 """
-QUERIES = (query_engine_process(_SCRIPT),)
 RENEWED = 0.8
 """A running engine renews its certificate before this part of its life has passed: at a random moment between
 half of it and this (swarmkit, ca/renewer.go)."""
@@ -61,9 +59,10 @@ class NodeCertificate:
         return self.now >= self.begins + RENEWED * (self.ends - self.begins)
 
 
-def parse_node_certificate(results: Sequence[Result]) -> NodeCertificate | None:
+@asks(query_engine_process(_SCRIPT))
+def question(result: Result) -> NodeCertificate | None:
     """None without a certificate that can be read."""
-    now, _, rest = results[0].stdout.partition("\n")
+    now, _, rest = result.stdout.partition("\n")
     data_path, _, text = rest.partition("\n")
     summary = certificates.summary(text)
     if summary is None or not (now.isascii() and now.isdigit() and len(now) < 12):
@@ -71,6 +70,3 @@ def parse_node_certificate(results: Sequence[Result]) -> NodeCertificate | None:
     begins, ends, node, unit = summary
     time = datetime.fromtimestamp(int(now), UTC)
     return NodeCertificate(begins, ends, time, node, unit == MANAGER, ip(data_path))
-
-
-QUESTION = Question(QUERIES, parse_node_certificate)

@@ -10,7 +10,7 @@ from overweave.core.errors import EngineError
 from overweave.core.frozen import frozen
 from overweave.core.model import PROBE_LABEL
 from overweave.core.protocols import EngineReader, Json
-from overweave.remote.facts.parsing import ipv4, objects, reading_answer, text
+from overweave.remote.facts.parsing import ipv4, nested, objects, reading_answer, text, text_at
 
 OVER = frozenset({"complete", "failed", "rejected", "shutdown", "remove", "orphaned"})
 """The states of a task that no longer uses a network (swarmkit)."""
@@ -75,7 +75,7 @@ def parse_contents(
 
 
 def _names_of(items: Iterable[Json]) -> tuple[str, ...]:
-    return tuple(sorted(text((item.get("Spec") or {}).get("Name") or item["ID"]) for item in items))
+    return tuple(sorted(text(nested(item, "Spec", "Name") or item["ID"]) for item in items))
 
 
 def _service(raw: Json) -> Service | None:
@@ -84,8 +84,8 @@ def _service(raw: Json) -> Service | None:
     if PROBE_LABEL in (spec.get("Labels") or {}):
         return None
     # Before 1.13, the networks were not in the task template. Services from then still have them there.
-    attachments = [*objects((spec.get("TaskTemplate") or {}).get("Networks")), *objects(spec.get("Networks"))]
-    addresses = objects((raw.get("Endpoint") or {}).get("VirtualIPs"))
+    attachments = [*objects(nested(spec, "TaskTemplate", "Networks")), *objects(spec.get("Networks"))]
+    addresses = objects(nested(raw, "Endpoint", "VirtualIPs"))
     networks = [attachment.get("Target") for attachment in attachments]
     networks += [address.get("NetworkID") for address in addresses]
     ids = frozenset(text(network) for network in networks if network)
@@ -93,19 +93,19 @@ def _service(raw: Json) -> Service | None:
 
 
 def _joined(raw: Json) -> list[Joined]:
-    if (raw.get("Status") or {}).get("State") in OVER:
+    if nested(raw, "Status", "State") in OVER:
         return []
     spec = raw.get("Spec") or {}
-    container = text((spec.get("NetworkAttachmentSpec") or {}).get("ContainerID") or "")
-    node, addresses = text(raw.get("NodeID") or ""), addresses_of(raw)
-    networks = (text(network.get("Target") or "") for network in objects(spec.get("Networks")))
+    container = text_at(spec, "NetworkAttachmentSpec", "ContainerID")
+    node, addresses = text_at(raw, "NodeID"), addresses_of(raw)
+    networks = (text_at(network, "Target") for network in objects(spec.get("Networks")))
     return [Joined(container, node, network, addresses.get(network, "")) for network in networks]
 
 
 def addresses_of(task: Json) -> dict[str, str]:
     """The IPv4 address of a task by the id of each network on which it has one."""
     return {
-        text((attachment.get("Network") or {}).get("ID")): address
+        text(nested(attachment, "Network", "ID")): address
         for attachment in objects(task.get("NetworksAttachments"))
         for interface in attachment.get("Addresses") or ()
         if (address := ipv4(text(interface).partition("/")[0]))
@@ -130,14 +130,12 @@ def assigned(engine: EngineReader) -> Mapping[str, Assigned]:
         tasks = [*engine.joined(), *(engine.tasks() if services else ())]
         with reading_answer("the addresses of services make no sense", "`docker service ls`"):
             for service in services:
-                for virtual in objects((service.get("Endpoint") or {}).get("VirtualIPs")):
-                    addresses[text(virtual.get("NetworkID"))].add(
-                        text(virtual.get("Addr") or "").partition("/")[0]
-                    )
-            for task in (task for task in tasks if (task.get("Status") or {}).get("State") not in OVER):
+                for virtual in objects(nested(service, "Endpoint", "VirtualIPs")):
+                    addresses[text(virtual.get("NetworkID"))].add(text_at(virtual, "Addr").partition("/")[0])
+            for task in (task for task in tasks if nested(task, "Status", "State") not in OVER):
                 for network, address in addresses_of(task).items():
                     addresses[network].add(address)
-                    nodes[network].add(text(task.get("NodeID") or ""))
+                    nodes[network].add(text_at(task, "NodeID"))
     except EngineError:
         return {}
     return {n: Assigned(frozenset(addresses[n] - {""}), frozenset(nodes[n] - {""})) for n in addresses}

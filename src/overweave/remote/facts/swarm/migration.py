@@ -21,7 +21,7 @@ from overweave.core.protocols import Json, Reader
 from overweave.remote.facts.before import MOVE
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.parsing import NONSENSE, objects, reading_answer, reason_of, text, text_map
+from overweave.remote.facts.parsing import nested, objects, reading_answer, text, text_at, text_map
 
 QUERY = query_file('cat "$1"', MOVE)
 OURS = frozenset({PROBE_LABEL, SPEC_LABEL})
@@ -64,7 +64,7 @@ class Connection:
     @property
     def fixed(self) -> str:
         """The address that the user chose, "" for any."""
-        return str((self.settings.get("IPAMConfig") or {}).get("IPv4Address") or "")
+        return str(nested(self.settings, "IPAMConfig", "IPv4Address") or "")
 
 
 @frozen
@@ -95,13 +95,13 @@ class MigrationRecord:
     managers: tuple[str, ...]
 
     def text(self) -> str:
-        note = {
+        record = {
             "networks": [asdict(overlay) for overlay in self.networks.values()],
-            "containers": [asdict(wired) for wired in self.containers.values()],
+            "containers": [asdict(container) for container in self.containers.values()],
             "drop_in": self.drop_in,
             "managers": self.managers,
         }
-        return json.dumps(note, indent=1, sort_keys=True)
+        return json.dumps(record, indent=1, sort_keys=True)
 
 
 @frozen
@@ -116,7 +116,7 @@ class Moving:
 def gather_migration(reader: Reader, host: HostFacts) -> Moving:
     """Raises `EngineError` if an answer makes no sense, and `Refused` if its record can't be read."""
     (result,) = reader.ask(QUERY)
-    note = _note(result.stdout, host.name)
+    note = _record(result.stdout, host.name)
     engine = host.engine
     if not isinstance(engine, Engine) or not engine.running:
         return Moving(note)
@@ -160,12 +160,12 @@ def parse_network(raw: Json) -> Overlay:
     return Overlay(
         id=text(raw["Id"]),
         name=text(raw["Name"]),
-        driver=text(raw.get("Driver") or ""),
+        driver=text_at(raw, "Driver"),
         pools=tuple(
             Pool(
-                text(config.get("Subnet") or ""),
-                text(config.get("Gateway") or "").partition("/")[0],
-                text(config.get("IPRange") or ""),
+                text_at(config, "Subnet"),
+                text_at(config, "Gateway").partition("/")[0],
+                text_at(config, "IPRange"),
                 tuple(sorted(text_map(config.get("AuxiliaryAddresses")).values())),
             )
             for config in objects(ipam.get("Config"))
@@ -182,14 +182,14 @@ def parse_container(raw: Json, networks: Iterable[str]) -> ConnectedContainer:
     """Read the answer to ``GET /containers/NAME/json``."""
     id_, names = text(raw["Id"]), set(networks)
     settings = raw.get("HostConfig") or {}
-    joined = (raw.get("NetworkSettings") or {}).get("Networks") or {}
+    joined = nested(raw, "NetworkSettings", "Networks") or {}
     return ConnectedContainer(
         name=text(raw["Name"]).lstrip("/"),
-        running=(raw.get("State") or {}).get("Running") is True,
-        mode=text(settings.get("NetworkMode") or ""),
+        running=nested(raw, "State", "Running") is True,
+        mode=text_at(settings, "NetworkMode"),
         removes_itself=settings.get("AutoRemove") is True,
         seats={
-            text(name): Connection(text((endpoint or {}).get("NetworkID") or ""), kept(endpoint or {}, id_))
+            text(name): Connection(text_at(endpoint or {}, "NetworkID"), kept(endpoint or {}, id_))
             for name, endpoint in joined.items()
             if name in names
         },
@@ -203,33 +203,25 @@ def _verbatim(value: Json) -> str:
     return value
 
 
-def _note(note: str, host: str) -> MigrationRecord | None:
-    if not note:
+def _saved_overlay(saved: Json) -> Overlay:
+    pools = tuple(Pool(**pool | {"reserved": tuple(pool["reserved"])}) for pool in saved["pools"])
+    return Overlay(**saved | {"pools": pools})
+
+
+def _saved_container(saved: Json) -> ConnectedContainer:
+    connections = {name: Connection(**connection) for name, connection in saved["seats"].items()}
+    return ConnectedContainer(**saved | {"seats": connections})
+
+
+def _record(content: str, host: str) -> MigrationRecord | None:
+    if not content:
         return None
-    try:
-        raw = json.loads(note)
-        networks = [
-            Overlay(
-                **saved
-                | {"pools": tuple(Pool(**p | {"reserved": tuple(p["reserved"])}) for p in saved["pools"])}
-            )
-            for saved in raw["networks"]
-        ]
-        containers = [
-            ConnectedContainer(
-                **saved | {"seats": {name: Connection(**seat) for name, seat in saved["seats"].items()}}
-            )
-            for saved in raw["containers"]
-        ]
+    hint = "it has the networks, aliases and flags of before: put a copy of it back"
+    with reading_answer(f"its note of the move, {MOVE}, can't be read", error=Refused, host=host, hint=hint):
+        raw = json.loads(content)
         return MigrationRecord(
-            {overlay.name: overlay for overlay in networks},
-            {wired.name: wired for wired in containers},
+            {saved["name"]: _saved_overlay(saved) for saved in raw["networks"]},
+            {saved["name"]: _saved_container(saved) for saved in raw["containers"]},
             _verbatim(raw["drop_in"]),
             tuple(text(name) for name in raw["managers"]),
         )
-    except NONSENSE as e:
-        raise Refused(
-            f"its note of the move, {MOVE}, can't be read: {reason_of(e)}",
-            host=host,
-            hint="it has the networks, aliases and flags of before: put a copy of it back",
-        ) from e

@@ -11,7 +11,7 @@ from overweave.core.frozen import frozen
 from overweave.core.ip import without_port
 from overweave.core.printable import one_line
 from overweave.core.protocols import EngineReader, Json, Reader
-from overweave.remote.facts.parsing import objects, reading_answer, text, whole
+from overweave.remote.facts.parsing import nested, objects, reading_answer, text, text_at, whole
 
 from .contents import Contents
 
@@ -133,12 +133,12 @@ def parse_member(info: Mapping[str, Json]) -> SwarmMembership:
     cluster = swarm.get("Cluster") or {}
     return SwarmMembership(
         state=text(swarm.get("LocalNodeState") or INACTIVE),
-        node=text(swarm.get("NodeID") or ""),
-        address=text(swarm.get("NodeAddr") or ""),
+        node=text_at(swarm, "NodeID"),
+        address=text_at(swarm, "NodeAddr"),
         manager=swarm.get("ControlAvailable") is True,
-        remotes=tuple(text(remote.get("Addr") or "") for remote in objects(swarm.get("RemoteManagers"))),
+        remotes=tuple(text_at(remote, "Addr") for remote in objects(swarm.get("RemoteManagers"))),
         error=one_line(swarm.get("Error") or ""),
-        cluster=text(cluster.get("ID") or ""),
+        cluster=text_at(cluster, "ID"),
         port=whole(cluster.get("DataPathPort") or 0),
         pools=_pools(cluster),
     )
@@ -167,14 +167,14 @@ def gather_nodes(engine: EngineReader) -> SwarmFacts:
 
 def _cluster(raw: Json) -> Cluster:
     spec = raw.get("Spec") or {}
-    external_cas = list(objects((spec.get("CAConfig") or {}).get("ExternalCAs")))
+    external_cas = list(objects(nested(spec, "CAConfig", "ExternalCAs")))
     return Cluster(
-        version=whole((raw.get("Version") or {}).get("Index") or 0),
+        version=whole(nested(raw, "Version", "Index") or 0),
         spec=dict(spec),
         authority=_ca(raw),
         rotating=raw.get("RootRotationInProgress") is True,
         external=one_line(external_cas[0].get("URL") or "somebody else", 200) if external_cas else "",
-        autolock=(spec.get("EncryptionConfig") or {}).get("AutoLockManagers") is True,
+        autolock=nested(spec, "EncryptionConfig", "AutoLockManagers") is True,
         pools=_pools(raw),
     )
 
@@ -185,23 +185,22 @@ def _pools(cluster: Json) -> tuple[str, ...]:
 
 def _ca(raw: Json) -> str:
     """All CAs of engines have the same subject, so only their keys distinguish them."""
-    tls = raw.get("TLSInfo") or {}
-    return " ".join(text(tls.get(key) or "") for key in ("TrustRoot", "CertIssuerPublicKey")).strip()
+    return " ".join(text_at(raw, "TLSInfo", key) for key in ("TrustRoot", "CertIssuerPublicKey")).strip()
 
 
 def _node(raw: Json) -> Node:
     spec, status, manager = raw.get("Spec") or {}, raw.get("Status") or {}, raw.get("ManagerStatus") or {}
     return Node(
         id=text(raw["ID"]),
-        name=text((raw.get("Description") or {}).get("Hostname") or ""),
-        role=text(spec.get("Role") or ""),
-        availability=text(spec.get("Availability") or ""),
-        state=text(status.get("State") or ""),
-        address=text(status.get("Addr") or ""),
-        manager=text(manager.get("Reachability") or ""),
+        name=text_at(raw, "Description", "Hostname"),
+        role=text_at(spec, "Role"),
+        availability=text_at(spec, "Availability"),
+        state=text_at(status, "State"),
+        address=text_at(status, "Addr"),
+        manager=text_at(manager, "Reachability"),
         leader=manager.get("Leader") is True,
-        version=whole((raw.get("Version") or {}).get("Index") or 0),
+        version=whole(nested(raw, "Version", "Index") or 0),
         spec=dict(spec),
         authority=_ca(raw.get("Description") or {}),
-        raft_address=without_port(text(manager.get("Addr") or "")),
+        raft_address=without_port(text_at(manager, "Addr")),
     )

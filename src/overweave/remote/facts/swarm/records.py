@@ -52,9 +52,9 @@ def own(engine: EngineReader, engine_facts: Engine | Absent, locator: str) -> Ow
 
 def _balancers(answer: Json, network: str, locator: str) -> list[Endpoint]:
     return [
-        Endpoint(plug.id, plug.name, network, plug.address.partition("/")[0], plug.mac, locator)
-        for plug in plugs(answer)
-        if plug.holder.startswith("lb-")
+        Endpoint(found.id, found.name, network, found.address.partition("/")[0], found.mac, locator)
+        for found in plugs(answer)
+        if found.holder.startswith("lb-")
     ]
 
 

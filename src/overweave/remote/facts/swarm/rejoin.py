@@ -13,7 +13,7 @@ from overweave.core.frozen import frozen
 from overweave.core.protocols import Reader
 from overweave.remote.facts.before import REJOIN
 from overweave.remote.facts.engine import MANAGED_LABELS, Engine
-from overweave.remote.facts.parsing import NONSENSE, reading_answer, reason_of, text
+from overweave.remote.facts.parsing import reading_answer, text
 
 from .migration import parse_container
 from .nodes import ACTIVE, Node
@@ -45,7 +45,8 @@ class Rejoin:
 def read_record(reader: Reader) -> Rejoin:
     """Raises `Refused` if the record can't be read."""
     (result,) = reader.ask(query_file('cat "$1"', REJOIN))
-    try:
+    hint = "remove it, run `fab deploy-overlay`, and connect the host's containers again by hand"
+    with reading_answer(f"{REJOIN} can't be read", error=Refused, host=reader.host.name, hint=hint):
         raw = json.loads(result.stdout)
         seats = {text(c): {text(n): dict(s) for n, s in on.items()} for c, on in raw["seats"].items()}
         return Rejoin(
@@ -56,12 +57,6 @@ def read_record(reader: Reader) -> Rejoin:
             seats,
             text(raw.get("availability", ACTIVE)),
         )
-    except NONSENSE as e:
-        raise Refused(
-            f"{REJOIN} can't be read: {reason_of(e)}",
-            host=reader.host.name,
-            hint="remove it, run `fab deploy-overlay`, and connect the host's containers again by hand",
-        ) from e
 
 
 def gather_connections(reader: Reader, engine: Engine) -> Seats:
@@ -69,9 +64,9 @@ def gather_connections(reader: Reader, engine: Engine) -> Seats:
     networks = {network.name for network in engine.networks if network.scope == "swarm"}
     users = (c for c in engine.containers if (c.running or c.paused) and not MANAGED_LABELS & c.labels.keys())
     with reading_answer("the engine's answer about its containers can't be read", "`docker inspect`"):
-        wired = [
+        connected = [
             parse_container(reader.engine.container(c.name), networks)
             for c in users
             if networks & {*c.networks}
         ]
-    return {one.name: {network: seat.settings for network, seat in one.seats.items()} for one in wired}
+    return {one.name: {network: to.settings for network, to in one.seats.items()} for one in connected}

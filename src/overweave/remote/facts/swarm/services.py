@@ -9,7 +9,7 @@ from overweave.core.frozen import frozen
 from overweave.core.model import PROBE_LABEL
 from overweave.core.printable import one_line
 from overweave.core.protocols import EngineReader, Json
-from overweave.remote.facts.parsing import ipv4, objects, reading_answer, text, whole
+from overweave.remote.facts.parsing import ipv4, nested, objects, reading_answer, text, text_at, whole
 
 from .contents import addresses_of
 
@@ -86,23 +86,22 @@ def inspect(engine: EngineReader, id_: str) -> Service:
             networks={
                 text(network["ID"]): text(network["Spec"]["Name"])
                 for network in networks
-                if (network.get("DriverState") or {}).get("Name") == "overlay"
-                and not network["Spec"].get("Ingress")
+                if nested(network, "DriverState", "Name") == "overlay" and not network["Spec"].get("Ingress")
             },
             virtual={text(its["NetworkID"]): _address(its["Addr"]) for its in virtual if its.get("Addr")},
             ports=_ports(endpoint),
             tasks=tuple(sorted((_task(name, task) for task in tasks), key=lambda task: task.name)),
-            replicas=whole(((raw["Spec"].get("Mode") or {}).get("Replicated") or {}).get("Replicas") or 0),
+            replicas=whole(nested(raw["Spec"], "Mode", "Replicated", "Replicas") or 0),
         )
 
 
 def _task(service: str, raw: Json) -> Task:
-    status, node = raw.get("Status") or {}, text(raw.get("NodeID") or "")
+    status, node = raw.get("Status") or {}, text_at(raw, "NodeID")
     state = status.get("State") or "new"
     return Task(
         name=f"{service}.{whole(raw.get('Slot') or 0) or node}",
         node=node,
-        container=text((status.get("ContainerStatus") or {}).get("ContainerID") or ""),
+        container=text_at(status, "ContainerStatus", "ContainerID"),
         addresses=addresses_of(raw),
         ports=_ports(status.get("PortStatus") or {}),
         waits="" if state == "running" else one_line(status.get("Err") or state, 200),
