@@ -13,8 +13,7 @@ from overweave.core.parallel import Cancel
 from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
 from overweave.overlay.agent_stages import READY, reaches
-from overweave.overlay.proof.agent_report import AgentReport
-from overweave.overlay.proof.agents import LIGHT, ProbeEndpoint, run_checks
+from overweave.overlay.proof.agents import LIGHT, AgentReport, ProbeEndpoint, run_checks
 from overweave.overlay.proof.matrix import Verdict
 from overweave.remote.agent import Program
 

@@ -17,7 +17,7 @@ from overweave.cli.options import LOUDNESS, Loudness
 from overweave.cli.report import text
 from overweave.core.findings import error, note
 from overweave.overlay.addresses import Advertise
-from overweave.overlay.preflight.samples import Samples
+from overweave.overlay.preflight.firewall_relay import Samples
 from overweave.overlay.status import HostState, State
 from overweave.remote.steps import RemoveVolume, Stage, StartContainer, make_plan
 

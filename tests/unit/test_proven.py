@@ -13,6 +13,7 @@ from tests.golden.test_plans import deployed
 from overweave.core.errors import Refused
 from overweave.core.model import Access, Host
 from overweave.core.parallel import Cancel
+from overweave.overlay.backend import backend_of
 from overweave.overlay.proof import place as proof_place
 from overweave.overlay.proof import proof_record
 from overweave.overlay.proof.choice import OVERLAY_ONLY, choose
@@ -27,7 +28,7 @@ def swarm(tmp_path):
 
 
 def note(session, facts):
-    proof_record.write_record(session, proof_record.fingerprint(session, facts).encode())
+    backend_of(session.fleet).write_proof(session, proof_record.fingerprint(session, facts).encode())
 
 
 @pytest.mark.parametrize(("leader", "what"), [(None, "does not answer"), ("", "has no leader")])

@@ -12,9 +12,10 @@ from dataclasses import replace
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
+from overweave.core.grouping import grouped
 from overweave.core.model import CONSUL, ETCD, SWARM, TITLES, Fleet
 from overweave.core.protocols import Progress
-from overweave.overlay.preflight.engine_settings import forbidding_swarm
+from overweave.overlay.preflight.engine import forbidding_swarm
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
 
@@ -106,12 +107,9 @@ class Abilities:
 def abilities(fleet: Fleet, hosts: Mapping[str, HostFacts], known: Sequence[Finding] = ()) -> Abilities:
     """The backends that each host can use, whatever the inventory wants. ``known``: their advisories."""
     chosen, why = choose_backend(fleet, hosts)
-    sources = {
-        name: tuple(finding.matters for finding in known if finding.host == name) for name in fleet.names
-    }
-    return Abilities(
-        tuple(replace(_ability(hosts[n]), advisories=sources[n]) for n in fleet.names), chosen, why
-    )
+    sources = grouped((finding.host, finding.matters) for finding in known)
+    able = (replace(_ability(hosts[n]), advisories=tuple(sources.get(n, ()))) for n in fleet.names)
+    return Abilities(tuple(able), chosen, why)
 
 
 def _ability(host: HostFacts) -> Ability:

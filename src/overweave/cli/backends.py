@@ -8,7 +8,7 @@ from overweave.cli.report import data, text
 from overweave.core.errors import Refused
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.preflight import advisories
-from overweave.overlay.preflight.engine_settings import FORBIDDING_SWARM
+from overweave.overlay.preflight.engine import FORBIDDING_SWARM
 
 from .executor import FleetContext, Section, cluster_task
 from .options import READING, Options

@@ -17,7 +17,7 @@ from overweave.core.not_asked import unanswered
 from overweave.core.wording import comma_list, listed_first
 from overweave.hosts import destroy
 from overweave.inventory.hosts_option import parse_host
-from overweave.networks.declared.removal import without_listed
+from overweave.networks.declared.plan import without_listed
 from overweave.overlay.bench.untune import make_untuning
 from overweave.overlay.restarts import describe_deleted
 from overweave.remote.steps import Plan

@@ -53,3 +53,11 @@ def wait_until(
             raise DeadlineExceeded(f"{what}: not within {seconds:g} s", host=host, hint=hint)
         clock.pause(min(interval, left))
         interval = min(interval * 1.5, longest)
+
+
+def holds_within(seconds: float, condition: Callable[[], bool], clock: Clock, interval: float = 0.05) -> bool:
+    """As `wait_until`, for a deadline that is no error."""
+    try:
+        return wait_until(condition, what="", seconds=seconds, clock=clock, interval=interval)
+    except DeadlineExceeded:
+        return False

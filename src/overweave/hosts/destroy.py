@@ -11,12 +11,11 @@ from overweave.core.findings import refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import Host
 from overweave.core.not_asked import unanswered
-from overweave.core.parallel import each
-from overweave.networks.declared.removal import has_declared_networks, removal, without_listed
+from overweave.networks.declared.plan import has_declared_networks, removal, without_listed
 from overweave.overlay import python
 from overweave.overlay.addresses import own_addresses
 from overweave.overlay.backend import backend_of
-from overweave.overlay.changes import step_context
+from overweave.overlay.changes import apply_plan
 from overweave.overlay.converge import converge
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.leaving import answering
@@ -24,10 +23,9 @@ from overweave.overlay.occupied import in_use
 from overweave.overlay.preflight import migration
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.phases import remove_unused
-from overweave.remote.apply.run import apply
-from overweave.remote.facts import networks
 from overweave.remote.facts.docker_unit import DROP_IN, DROP_IN_FOLDER, FORMER_DROP_IN, STORE_FLAG
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.networks import gather_networks
 from overweave.remote.facts.parsing import ip
 from overweave.remote.steps import Plan, some
 
@@ -80,7 +78,6 @@ def absent(facts: FleetFacts) -> dict[str, int]:
 
 
 def if_gone(network: str, dead: Sequence[str], left: Sequence[str]) -> str:
-    """The advice for hosts that may never come back."""
     command = shlex.join(
         ("fab", "destroy-overlay", "--network", network, "--dead", ",".join(dead), "-H", ",".join(left))
     )
@@ -108,14 +105,9 @@ def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFac
     deployed = any(map(has_declared_networks, facts.hosts.values()))
     if not deployed or not all(host.running for host in facts.hosts.values()):
         return Plan(), facts
-    networks_of_hosts = each(
-        session.fleet.names,
-        lambda name: networks.gather_networks(session.hosts[name], devices=False),
-        cancel=session.cancel,
-    ).all()
-    reconciliation = removal(
-        facts, networks_of_hosts, why="it was made for the inventory, and goes with the overlay"
-    )
+    found = session.each(session.fleet.names, lambda n: gather_networks(session.hosts[n], devices=False))
+    why = "it was made for the inventory, and goes with the overlay"
+    reconciliation = removal(facts, found.all(), why=why)
     refuse(reconciliation.refused)
     return reconciliation.plan, without_listed(facts)
 
@@ -123,9 +115,7 @@ def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFac
 def tear_down(session: Session, plan: Plan, make: Callable[[Session, FleetFacts], Plan]) -> None:
     """Apply a teardown, and plan again until nothing is left: a stopped engine has to start first."""
     backend_of(session.fleet).removal.begin_destroy(session)
-    converge(
-        plan, lambda one: apply(one, step_context(session)), lambda: make(session, gather_overlay(session))
-    )
+    converge(plan, lambda one: apply_plan(session, one), lambda: make(session, gather_overlay(session)))
 
 
 def make_teardown_without(session: Session, facts: FleetFacts, dead: Sequence[Host]) -> Plan:

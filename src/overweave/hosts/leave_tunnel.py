@@ -19,7 +19,6 @@ from overweave.overlay.session import Session
 from overweave.overlay.tunnel.connections import as_reached_before, refuse_part
 from overweave.overlay.tunnel.move import move_out
 from overweave.overlay.tunnel.phases import remove
-from overweave.remote.apply.run import apply
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage, some
 
@@ -95,7 +94,7 @@ def leave_tunnel(session: Session, facts: FleetFacts, batch: Batch, before: Befo
     facts = gather_facts(session) if stages else facts
     # One after the other: the move can be rolled back only while the tunnel is there.
     for plan in filter(None, (move_out(facts, batch), remove(facts, facts.fleet.names))):
-        apply(plan, changes.step_context(session))
+        changes.apply_plan(session, plan)
         stages += plan.stages
     session = session.with_fleet(replace(session.fleet, tunnel=None))
     return Plan(tuple(stages)), changes.proven(session, gather_facts(session))

@@ -13,7 +13,7 @@ from functools import partial
 from overweave.core.errors import Refused, refuse
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Host
-from overweave.networks.declared.removal import departing, has_declared_networks
+from overweave.networks.declared.plan import departing, has_declared_networks
 from overweave.overlay import changes, deploy, python
 from overweave.overlay.backend import backend_of
 from overweave.overlay.converge import converge
@@ -26,7 +26,6 @@ from overweave.overlay.session import Session
 from overweave.overlay.tunnel import phases as tunnel
 from overweave.overlay.tunnel.connections import lost_address
 from overweave.remote.apply.fleet_context import Done
-from overweave.remote.apply.run import apply
 from overweave.remote.facts import networks
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import Plan, Stage
@@ -154,7 +153,7 @@ def _until_gone(session: Session, plan: Plan, address: str, make: Callable[..., 
     done = Done()
     applied = converge(
         plan,
-        lambda one: apply(one, changes.step_context(session), done),
+        lambda one: changes.apply_plan(session, one, done),
         lambda: make(address=address)[0],
         rounds=ROUNDS,
         left="the host has left traces",

@@ -141,7 +141,6 @@ class HostTree:
 
     @property
     def wrong(self) -> tuple[str, ...]:
-        """Everything that is wrong on this host."""
         return (
             *(w for n in self.networks for w in (*n.wrong, *(w for e in n.endpoints for w in e.wrong))),
             *(w for s in self.sandboxes for w in s.wrong),
@@ -168,5 +167,4 @@ class Overview:
 
     @property
     def complete(self) -> bool:
-        """Whether every host answered everything."""
         return not self.problems

@@ -6,7 +6,6 @@ import difflib
 
 from overweave.core.errors import UsageError
 from overweave.core.grouping import grouped
-from overweave.core.parallel import each
 from overweave.core.printable import one_line
 from overweave.overlay.session import Session
 from overweave.remote.facts import networks as facts
@@ -29,9 +28,7 @@ def list_networks(session: Session, *, network: str = "", devices: bool = False)
     """
     names = session.fleet.names
     session.progress("", f"inspecting the networks of {len(names)} host{'s' * (len(names) > 1)}")
-    outcome = each(
-        names, lambda n: facts.gather_networks(session.hosts[n], devices=devices), cancel=session.cancel
-    )
+    outcome = session.each(names, lambda n: facts.gather_networks(session.hosts[n], devices=devices))
     problems: dict[str, tuple[str, ...]] = {name: (e.message,) for name, e in outcome.errors.items()}
     problems |= {name: answer.problems for name, answer in outcome.values.items() if answer.problems}
     return overview(names, outcome.values, problems, network=network, devices=devices)

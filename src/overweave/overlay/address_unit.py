@@ -45,7 +45,6 @@ def update(host: Host, unit: AddressUnit, address: str = "") -> list[Step]:
 
 
 def remove(host: str, unit: AddressUnit, why: str = "the deployment created it") -> list[Step]:
-    """The step that removes the unit; none if there is none."""
     return systemd_unit.remove(host, _installed(unit), why)
 
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from ipaddress import IPv4Interface, IPv6Interface, ip_address
 from types import MappingProxyType
 
-from overweave.core.errors import Refused
+from overweave.core.errors import Refused, refuse
 from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6
 from overweave.core.model import Host, Tunnel
@@ -209,6 +209,13 @@ def addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], list[Refused]]:
     return chosen, refused
 
 
+def known_addresses(facts: FleetFacts) -> dict[str, Advertise]:
+    """As `addresses`, but raises the refusals."""
+    chosen, refused = addresses(facts)
+    refuse(refused)
+    return chosen
+
+
 def _no_room(tunnel: Tunnel, name: str) -> Refused:
     if tunnel.subnet is None:
         what = "no private range is free on all hosts for their addresses in the tunnel"
@@ -279,7 +286,6 @@ def _egress(interfaces: Interfaces, family: str = IPV4) -> Advertise | None:
 
 
 def vxlan_port(facts: FleetFacts) -> int:
-    """The UDP port of VXLAN."""
     return backend_of(facts.fleet).vxlan_port(facts)
 
 

@@ -31,12 +31,10 @@ def files(own: str, peers: Mapping[str, str]) -> dict[str, str]:
 
 
 def install(host: str, unit: BootUnit, own: str, peers: Mapping[str, str]) -> list[Step]:
-    """The step that installs or updates the unit; none if nothing differs."""
     return systemd_unit.install(host, _installed(unit), files(own, peers), WHY)
 
 
 def remove(host: str, unit: BootUnit) -> list[Step]:
-    """The step that removes the unit; none if there is none."""
     return systemd_unit.remove(host, _installed(unit), "the deployment created it")
 
 

@@ -16,7 +16,7 @@ from overweave.overlay.proof.again import prove_until_settled
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import CHECKS, Matrix, Pair
 from overweave.overlay.proof.run import prove
-from overweave.remote.apply.fleet_context import StepContext
+from overweave.remote.apply.fleet_context import Done, StepContext
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.engine import parse_network
 from overweave.remote.facts.fleet import FleetFacts
@@ -74,6 +74,10 @@ def step_context(session: Session) -> StepContext:
     )
 
 
+def apply_plan(session: Session, plan: Plan, done: Done | None = None) -> Done:
+    return apply(plan, step_context(session), done)
+
+
 def red_pairs(red: Sequence[Pair]) -> str:
     return ", ".join(f"{p.source} -> {p.target} ({' '.join(p.failed)})" for p in red[:10])
 
@@ -106,9 +110,7 @@ def bring_back_anchors(session: Session, plan: Plan, failed: OverweaveError) -> 
         try:
             network = unless_gone(session.hosts[removal.host].engine.network, name)
             if network is not None:
-                apply(
-                    Plan((Stage("anchors", tuple(_missing_anchors(session, plan))),)), step_context(session)
-                )
+                apply_plan(session, Plan((Stage("anchors", tuple(_missing_anchors(session, plan))),)))
         except OverweaveError as e:
             failed.also.append(f"network {name} may lack its anchors: {e.message}")
             return

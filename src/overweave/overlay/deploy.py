@@ -62,14 +62,12 @@ def deploy(
     if not plan and is_proven(session, facts):
         return Deployment(plan, done, None, facts)
     # Imported late: a run with nothing to do would wait for sixty modules.
-    from overweave.remote.apply.run import apply
+    from .changes import apply_plan, bring_back_anchors, proven
 
-    from .changes import bring_back_anchors, proven, step_context
-
-    def apply_plan(plan: Plan) -> None:
+    def carry_out(plan: Plan) -> None:
         before(plan)
         try:
-            applied = apply(plan, step_context(session))
+            applied = apply_plan(session, plan)
         except OverweaveError as e:
             bring_back_anchors(session, plan, e)
             raise
@@ -83,7 +81,7 @@ def deploy(
         # Without the survey, the next plan would guess at endpoints that the first one has measured.
         return make(replace(facts, survey=surveyed.survey, bottleneck=surveyed.bottleneck))
 
-    converge(plan, apply_plan, plan_again)
+    converge(plan, carry_out, plan_again)
     return Deployment(plan, done, proven(session, facts), facts)
 
 

@@ -177,7 +177,6 @@ def _candidates(host: HostFacts, engine: Engine) -> Iterator[IPv4Network]:
 
 
 def _pools(host: HostFacts) -> list[tuple[IPv4Network, int]]:
-    """The pools of an engine's local networks, each with their prefix length."""
     arguments = host.unit.arguments if isinstance(host.unit, Unit) else ()
     # Both ``--flag value`` and ``--flag=value``.
     flags = re.findall(r"(?:^| )--default-address-pool[= ](\S+)", " ".join(arguments))

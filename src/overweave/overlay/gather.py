@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable
 from typing import TypeVar
 
-from overweave.core.errors import DeadlineExceeded, EngineSilent
-from overweave.core.parallel import Outcome, each
+from overweave.core.errors import EngineSilent
+from overweave.core.parallel import Outcome
 from overweave.core.protocols import Clock
-from overweave.core.waiting import wait_until
+from overweave.core.waiting import holds_within
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts, gather_host
@@ -40,16 +39,7 @@ def gather_facts(session: Session) -> FleetFacts:
 
 def await_engines(session: Session, seconds: float) -> bool:
     """Wait until all engines run, are registered and see each other. False if that takes too long."""
-    try:
-        return wait_until(
-            lambda: summarize(gather_facts(session)).healthy,
-            what="",
-            seconds=seconds,
-            clock=session.clock,
-            interval=2.0,
-        )
-    except DeadlineExceeded:
-        return False
+    return holds_within(seconds, lambda: summarize(gather_facts(session)).healthy, session.clock, interval=2)
 
 
 def _gather_hosts(session: Session) -> dict[str, HostFacts]:
@@ -60,7 +50,7 @@ def _gather_hosts(session: Session) -> dict[str, HostFacts]:
     hanging = dict.fromkeys(session.fleet.names, "")
     # They respond again when they notice that their store has changed, or is back.
     for _ in range(1 if session.not_asked is not None else TRIES_OF_HANGING_ENGINES):
-        hosts |= each(hanging, lambda name: gather_host(session.hosts[name]), cancel=session.cancel).all()
+        hosts |= session.each(hanging, lambda name: gather_host(session.hosts[name])).all()
         engines = {name: host.engine for name, host in hosts.items()}
         hanging = {name: e.reason for name, e in engines.items() if isinstance(e, Engine) and e.hangs}
         if not hanging:
@@ -78,12 +68,11 @@ def _await_failed_nodes(session: Session, hosts: dict[str, HostFacts]) -> None:
         return [name for name, host in hosts.items() if host.member.state == ERROR]
 
     def all_work() -> bool:
-        hosts.update(each(broken(), lambda n: gather_host(session.hosts[n]), cancel=session.cancel).all())
+        hosts.update(session.each(broken(), lambda n: gather_host(session.hosts[n])).all())
         return not broken()
 
     if broken():
-        with contextlib.suppress(DeadlineExceeded):
-            wait_until(all_work, what="the swarm's nodes", seconds=NODE_SECONDS, clock=session.clock)
+        holds_within(NODE_SECONDS, all_work, session.clock)
 
 
 def ask_until(ask: Callable[[], T | None], is_complete: Callable[[T], bool], clock: Clock) -> T | None:
@@ -96,6 +85,5 @@ def ask_until(ask: Callable[[], T | None], is_complete: Callable[[T], bool], clo
         last = last if answer is None else answer
         return answer is not None and is_complete(answer)
 
-    with contextlib.suppress(DeadlineExceeded):
-        wait_until(answered, what="settling", seconds=SETTLING_SECONDS, clock=clock)
+    holds_within(SETTLING_SECONDS, answered, clock)
     return last

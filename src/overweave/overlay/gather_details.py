@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
-from overweave.core.parallel import each, meanwhile
+from overweave.core.parallel import meanwhile
 from overweave.overlay.preflight.needed_ports import listens
 from overweave.overlay.preflight.path_quality import wanted_mtu
 from overweave.overlay.preflight.paths import nothing_arrives
@@ -63,12 +63,11 @@ def _with_paths(session: Session, facts: FleetFacts) -> FleetFacts:
 def gather_machines(session: Session, facts: FleetFacts) -> dict[str, machine.Machine]:
     """The kernels, routes, firewalls and disks of all hosts. No packet is sent between them."""
     by_host = flows(facts)
-    return each(
+    return session.each(
         session.fleet.names,
         lambda name: machine.gather_machine(
             session.hosts[name], facts.hosts[name], clock=session.clock, flows=by_host[name]
         ),
-        cancel=session.cancel,
     ).all()
 
 

@@ -31,7 +31,6 @@ def provide_images(fleet: Fleet, host: HostFacts) -> list[ProvideImage]:
 
 
 def missing_archives(fleet: Fleet) -> list[Refused]:
-    """A refusal for each image archive that is needed and missing."""
     wanted = {listed_name(fleet.images.probe)}
     if fleet.store.in_engine:
         wanted.add(listed_name(fleet.store.image))

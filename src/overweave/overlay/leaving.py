@@ -7,7 +7,6 @@ from collections.abc import Iterable, Mapping
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, Refused, refuse
 from overweave.core.findings import refusals
 from overweave.core.model import ANCHOR_LABEL, OWN_LABELS, PROBE_LABEL
-from overweave.core.parallel import each
 from overweave.overlay.preflight.migration import under_way
 from overweave.remote.facts.attachments import Attachment
 from overweave.remote.facts.engine import Engine
@@ -80,5 +79,5 @@ def answering(session: Session, host: str, ports: Mapping[str, int]) -> list[str
             return False
         return True
 
-    results = each(ports, answers, cancel=session.cancel).all()
+    results = session.each(ports, answers).all()
     return [address for address in ports if results[address]]

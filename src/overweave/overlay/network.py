@@ -151,7 +151,6 @@ def users_containers(engine: Engine | Absent) -> tuple[str, ...]:
 
 
 def remove_anchors(facts: FleetFacts, why: str) -> list[RemoveContainer]:
-    """Remove the network's anchors from all hosts."""
     return [
         RemoveContainer(host.name, why, c.name)
         for host in facts.hosts.values()
@@ -168,5 +167,4 @@ def remove_gateway_bridge(host: HostFacts, why: str) -> list[RemoveNetwork]:
 
 
 def remove_left_over_probes(host: HostFacts) -> list[RemoveContainer]:
-    """Remove probes that an interrupted proof has left."""
     return [RemoveContainer(host.name, LEFT_OVER, c.name) for c in host.containers if PROBE_LABEL in c.labels]

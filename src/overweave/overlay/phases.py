@@ -10,7 +10,7 @@ docstring, say what happens to the hosts. Where it has nothing to do, its stage 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
 from overweave.remote.steps import Plan, Stage, make_plan
@@ -22,9 +22,5 @@ Phase = Callable[[T], Stage | Iterable[Stage]]
 def make_plan_of(phases: Sequence[Phase[T]], known: T) -> Plan:
     """The stages of all phases in their order, without the empty ones."""
 
-    def stages() -> Iterator[Stage]:
-        for phase in phases:
-            planned = phase(known)
-            yield from (planned,) if isinstance(planned, Stage) else planned
-
-    return make_plan(*stages())
+    planned = (phase(known) for phase in phases)
+    return make_plan(*(stage for one in planned for stage in ((one,) if isinstance(one, Stage) else one)))

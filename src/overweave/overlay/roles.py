@@ -34,7 +34,6 @@ def spread(hosts: Sequence[Host], chosen: Collection[str], count: int) -> list[s
 
 
 def check_host(fleet: Fleet, host: str) -> None:
-    """Raises `UsageError` unless the host is one of the fleet's."""
     if host not in fleet.names:
         given = ", ".join(fleet.names)
         raise UsageError(f"{host} is not one of the hosts given", hint=f"the hosts given are {given}")

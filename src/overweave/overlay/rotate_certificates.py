@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from overweave.core.model import Batch
-from overweave.remote.apply.run import apply
 from overweave.remote.steps import Plan
 
 from . import changes
@@ -25,5 +24,5 @@ def deploy_new_ca(
         return done.plan, done.matrix
     # Planned only now: the deployment may have changed what the tunnels know of each other.
     keys = replace_keys(done.facts)
-    apply(keys, changes.step_context(session))
+    changes.apply_plan(session, keys)
     return Plan(done.plan.stages + keys.stages), done.matrix

@@ -8,7 +8,6 @@ from dataclasses import field
 
 from overweave.core.command import query_script
 from overweave.core.frozen import frozen
-from overweave.core.parallel import each
 from overweave.core.protocols import unless_gone
 from overweave.remote.facts import containers
 from overweave.remote.facts.containers import ContainerFact
@@ -57,7 +56,7 @@ def find_tasks(session: Session, service: Service, hosts: Mapping[str, str]) -> 
         tables = session.hosts[host].ask(*queries) if here else ()
         return [(t.name, c, parse_listening(r.stdout)) for (t, c), r in zip(here, tables, strict=True)]
 
-    found = [task for its in each(hosts, inspect, cancel=session.cancel).all().values() for task in its]
+    found = [task for its in session.each(hosts, inspect).all().values() for task in its]
     ports = frozenset.intersection(*(its for _, _, its in found)) if found else frozenset()
     return Placed(service, {name: its for name, its, _ in found}, ports)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
@@ -13,7 +13,7 @@ from overweave.core.command import query
 from overweave.core.errors import ConnectionProblem, EngineSilent, Interrupted, OverweaveError
 from overweave.core.model import Fleet
 from overweave.core.not_asked import NotAsked, all_needed, unanswered, unreached
-from overweave.core.parallel import Cancel, each
+from overweave.core.parallel import Cancel, Outcome, each
 from overweave.core.protocols import Progress, Recorder, unrecorded
 from overweave.core.waiting import SystemClock
 from overweave.remote.audit import Audit, Run, Silent
@@ -23,6 +23,7 @@ from overweave.remote.lock import FleetLock, hold
 from overweave.remote.ssh.host import SshHost
 from overweave.remote.ssh.jump_hosts import JumpHosts
 
+K = TypeVar("K")
 T = TypeVar("T")
 IS_THERE = query("true")
 
@@ -74,6 +75,10 @@ class Session:
         reached = {**self.hosts, **self.hanging}
         return replace(self, found=self.found.with_fleet(fleet), hosts={n: reached[n] for n in fleet.names})
 
+    def each(self, items: Iterable[K], work: Callable[[K], T]) -> Outcome[K, T]:
+        """`parallel.each`, which Ctrl-C in this run cancels."""
+        return each(items, work, cancel=self.cancel)
+
     def read_only(self, work: Callable[[], T]) -> T:
         """The result of read-only work. If hosts stop answering meanwhile, it is repeated without them,
         unless all are needed."""
@@ -91,7 +96,6 @@ class Session:
                 self.leave_out(lost)
 
     def leave_out(self, errors: Mapping[str, OverweaveError]) -> None:
-        """Continue without these hosts, and record why."""
         assert self.not_asked is not None
         addresses = {h.name: (h.access.address, h.advertise) for h in self.fleet.hosts if h.name in errors}
         self.not_asked = self.not_asked.without(errors, addresses)
@@ -115,7 +119,7 @@ class Session:
         that does not answer."""
         named = {name: problem for name, problem in unanswered(error).items() if name in self.hosts}
         others = [name for name in self.hosts if name not in named]
-        now = each(others, lambda name: self.hosts[name].ask(IS_THERE), cancel=self.cancel)
+        now = self.each(others, lambda name: self.hosts[name].ask(IS_THERE))
         return named | {
             n: problem for n, problem in now.errors.items() if isinstance(problem, ConnectionProblem)
         }
@@ -147,16 +151,12 @@ class Session:
                 host.check()
 
 
-def _silent(host: str, what: str) -> None:
-    pass
-
-
 @contextlib.contextmanager
 def connect(
     fleet: Fleet,
     config: fabric.Config,
     *,
-    progress: Progress = _silent,
+    progress: Progress = lambda host, what: None,
     accept_new_host_keys: bool = False,
     record: Recorder = unrecorded,
     goes_on: bool = False,

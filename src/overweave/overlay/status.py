@@ -15,8 +15,7 @@ from overweave.remote.gossip.islands import islands, unseen
 from overweave.remote.steps import some
 
 from .addresses import addresses
-from .backend import backend_of
-from .backend_status import Membership, Status, Words
+from .backend import Membership, Status, Words, backend_of
 from .tunnel.interface import in_user_space, is_up
 from .tunnel.move import unrouted
 

@@ -29,7 +29,6 @@ def install(host: str, installed: Installed, wanted: Mapping[str, str], why: str
 
 
 def remove(host: str, installed: Installed, why: str) -> list[Step]:
-    """The step that removes the unit; none if there is none."""
     if not (installed.files or installed.enabled):
         return []
     return [RemoveUnit(host, why, installed.unit, tuple(installed.files), installed.folder)]

@@ -7,18 +7,16 @@ from collections.abc import Iterator
 
 from overweave.core.errors import refuse
 from overweave.core.image_names import listed_name
-from overweave.core.parallel import each
 from overweave.overlay.proof.choice import Choice
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.place import refuse_one, refuse_without_network, running_anchors
 from overweave.overlay.proof.run import prove
-from overweave.remote.apply.run import apply
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, ProvideImage, Stage, make_plan
 
 from . import gateway_bridge
 from .backend import backend_of
-from .changes import step_context
+from .changes import apply_plan
 from .doctor.lower_layers import causes_first, explain_hanging
 from .gather import gather_facts
 from .images import missing_archives
@@ -41,7 +39,7 @@ def validate(session: Session, choice: Choice) -> Matrix:
     without_probe = running_anchors(facts) | backend_of(facts.fleet).drained(facts)
     new = choice.fresh or len(without_probe) < len(session.fleet.names)
     if bridges := gateway_bridge.make_bridge_first(Plan(), facts, session.fleet.names if new else ()):
-        apply(bridges, step_context(session))
+        apply_plan(session, bridges)
     with probing(session, facts, new=new):
         return prove(session, facts, choice)
 
@@ -58,8 +56,8 @@ def probing(session: Session, facts: FleetFacts, *, new: bool) -> Iterator[None]
     archive = session.fleet.images.archive_of(image)
     left_over = tuple(step for host in facts.hosts.values() for step in remove_left_over_probes(host))
     images = tuple(ProvideImage(name, "the proof runs it", image, archive) for name in lacking)
-    apply(make_plan(Stage("left over", left_over), Stage("image", images)), step_context(session))
+    apply_plan(session, make_plan(Stage("left over", left_over), Stage("image", images)))
     try:
         yield
     finally:
-        each(lacking, lambda name: session.hosts[name].engine.remove_image(image), cancel=session.cancel)
+        session.each(lacking, lambda name: session.hosts[name].engine.remove_image(image))

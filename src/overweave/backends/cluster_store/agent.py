@@ -60,13 +60,11 @@ def can_tell(fleet: Fleet, host: HostFacts) -> bool:
 
 
 def find_our_part(host: HostFacts) -> Part | None:
-    """As `find_part`, but only a part that Overweave made."""
     part = find_part(host)
     return part if part is not None and part.ours else None
 
 
 def our_part_runs(host: HostFacts) -> bool:
-    """Whether a part of the store that Overweave made runs."""
     part = find_our_part(host)
     return part is not None and part.running
 
@@ -83,6 +81,5 @@ def our_container(host: HostFacts) -> str:
 
 
 def store_volumes(host: HostFacts) -> tuple[str, ...]:
-    """The volumes of a store, of either kind, that a host has."""
     volumes = host.engine.volumes if isinstance(host.engine, Engine) else frozenset()
     return tuple(name for name in (consul.VOLUME, etcd.VOLUME) if name in volumes)

@@ -78,7 +78,6 @@ def _service(host: HostFacts, config: str, why: str, *, moved: bool = False) -> 
 
 
 def start(host: str, why: str, run_as: str, container: str = consul.CONTAINER) -> Step:
-    """Start a part of the store that is stopped."""
     return StartService(host, why, UNIT) if run_as == SERVICE else StartContainer(host, why, container)
 
 
@@ -118,7 +117,6 @@ def stopping(fleet: Fleet, hosts: Mapping[str, HostFacts], steps: Sequence[Step]
 
 
 def runs_store(step: Step) -> bool:
-    """Whether a step starts a part of the store."""
     if isinstance(step, RunContainer | StartContainer):
         return step.name in (consul.CONTAINER, etcd.CONTAINER)
     return isinstance(step, RunService | StartService)

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE
 from overweave.core.engine_versions import version as version_of
-from overweave.core.errors import Refused, refuse
+from overweave.core.errors import Refused
 from overweave.core.model import IMAGES, Fleet
-from overweave.overlay.addresses import addresses
+from overweave.overlay.addresses import known_addresses
 from overweave.overlay.backend import Backend
 from overweave.overlay.session import Session
 from overweave.remote import certificates
@@ -22,9 +22,9 @@ from . import deploy, gather, placement
 from .connection import refuse_without_consul, store_client
 
 if TYPE_CHECKING:
+    from overweave.overlay.backend import Status
     from overweave.overlay.backend_checks import Checks
     from overweave.overlay.backend_removal import Removal
-    from overweave.overlay.backend_status import Status
 
 
 PROVEN = "overweave/proven/"
@@ -91,9 +91,7 @@ class ClusterStoreBackend(Backend):
         session.remember(replace(facts, next_ca=certificates.new_ca(certificates.now())))
 
     def gossip_to_join(self, facts: FleetFacts) -> dict[str, str]:
-        advertise, refused = addresses(facts)
-        refuse(refused)
-        return {name: own.address for name, own in advertise.items()}
+        return {name: own.address for name, own in known_addresses(facts).items()}
 
     def write_proof(self, session: Session, value: bytes) -> None:
         # We write nothing of our own into a store that somebody else runs.

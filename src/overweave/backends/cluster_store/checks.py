@@ -31,7 +31,7 @@ class ClusterStoreChecks(Checks):
     engines_register = True
 
     def preflight(self) -> Added[Check]:
-        from overweave.overlay.preflight import covered, exposed, identity, taken_ports, tunnel_move
+        from overweave.overlay.preflight import covered, exposed, identity, needed_ports, tunnel_move
 
         from . import lost_records
         from .preflight import engine, external_store, ports, store
@@ -48,7 +48,7 @@ class ClusterStoreChecks(Checks):
             ),
             identity.host_names: (store.place, store.programs),
             exposed.ports: (store.servers, store.ports),
-            taken_ports.ports: (ports.of_another_store,),
+            needed_ports.taken_ports: (ports.of_another_store,),
         }
 
     def doctor(self) -> Added[DoctorCheck]:

@@ -25,7 +25,6 @@ def ask_through(session: Session, host: str) -> None:
 
 
 def store_client(session: Session, at: str = "") -> KeyValue:
-    """The store, of either kind."""
     return etcd_client(session, at) if session.fleet.store.in_etcd else consul_client(session, at)
 
 
@@ -63,7 +62,6 @@ def consul_client(session: Session, at: str = "") -> ClusterStore:
 
 
 def refuse_without_consul(fleet: Fleet) -> None:
-    """Raises `Refused` for a fleet without a store in Consul."""
     if not fleet.has_store:
         raise no_store(fleet)
     if fleet.store.in_etcd:

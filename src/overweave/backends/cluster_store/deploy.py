@@ -44,8 +44,6 @@ from .host_steps import HostSteps, Situation, host_steps
 
 @frozen
 class StorePlanner(Situation):
-    """The situation, and the steps of all hosts by phase."""
-
     batch: Batch = ALL_AT_ONCE
 
     @cached_property
@@ -74,7 +72,6 @@ class StorePlanner(Situation):
 
     @property
     def restarted(self) -> list[str]:
-        """Hosts whose engines restart."""
         steps = (*self.configuration, *self.late_engines, *self.engines)
         return [step.host for step in steps if isinstance(step, RestartEngine)]
 
@@ -267,6 +264,5 @@ PHASES_WHILE_STORE_IS_DOWN = (start_engines_of_store,)
 
 
 def deployment(facts: FleetFacts, batch: Batch = ALL_AT_ONCE) -> Plan:
-    """The plan of what is missing."""
     planner = StorePlanner(facts, batch)
     return make_plan_of(PHASES_WHILE_STORE_IS_DOWN if planner.silent else PHASES, planner)

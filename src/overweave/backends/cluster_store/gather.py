@@ -9,7 +9,7 @@ from functools import partial
 from typing import cast
 
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, StoreError
-from overweave.core.parallel import each, meanwhile
+from overweave.core.parallel import meanwhile
 from overweave.core.store_protocols import ClusterStore, EtcdStore
 from overweave.overlay.addresses import ENGINE_PORT, addresses
 from overweave.overlay.backend import no_store
@@ -61,7 +61,8 @@ def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
     if session.fleet.store.external:
         facts = replace(facts, external=_external(session, besides=facts.closed))
     if session.fleet.agents and not session.fleet.store.in_engine:
-        facts = replace(facts, programs=_programs(session))
+        versions = session.each(session.fleet.agents, lambda name: store_service.version(session.hosts[name]))
+        facts = replace(facts, programs=versions.all())
     return replace(facts, remembered=remember(session, facts, unrecorded_on(facts)))
 
 
@@ -113,7 +114,7 @@ def _gather_cluster(session: Session, facts: FleetFacts) -> FleetFacts:
 
     def ask() -> FleetFacts:
         store = meanwhile(lambda: _gather_store(session))
-        answers = each(gossip, lambda name: view(session.hosts[name], gossip[name]), cancel=session.cancel)
+        answers = session.each(gossip, lambda name: view(session.hosts[name], gossip[name]))
         views = {name: answer for name, answer in answers.all().items() if answer is not None}
         return replace(facts, store=store(), views=views)
 
@@ -162,16 +163,9 @@ def _gather_store(session: Session) -> StoreFacts | None:
 
 def remember(session: Session, facts: FleetFacts, names: Collection[str]) -> dict[str, Remembered]:
     """What these hosts know about their overlays without the store."""
-    return each(
-        names,
-        lambda name: remembered.gather_remembered(session.hosts[name], facts.hosts[name]),
-        cancel=session.cancel,
+    return session.each(
+        names, lambda name: remembered.gather_remembered(session.hosts[name], facts.hosts[name])
     ).all()
-
-
-def _programs(session: Session) -> dict[str, str]:
-    names = session.fleet.agents
-    return each(names, lambda name: store_service.version(session.hosts[name]), cancel=session.cancel).all()
 
 
 def _closed(session: Session) -> dict[str, NoWayToPorts]:
@@ -187,15 +181,14 @@ def _closed(session: Session) -> dict[str, NoWayToPorts]:
             # Nothing listens there yet.
             session.hosts[name].check()
 
-    each(session.fleet.names, connect, cancel=session.cancel).all()
+    session.each(session.fleet.names, connect).all()
     return closed
 
 
 def _external(session: Session, *, besides: Collection[str]) -> dict[str, External]:
-    return each(
+    return session.each(
         [name for name in session.fleet.names if name not in besides],
         lambda name: external.gather_external_store(
             session.hosts[name], consul_client(session, name), session.fleet.store
         ),
-        cancel=session.cancel,
     ).all()

@@ -120,7 +120,6 @@ def configure(
 
 
 def store_config(facts: FleetFacts, advertise: Mapping[str, Advertise], host: str) -> str:
-    """The text of the configuration file of a host's part of the store."""
     fleet = facts.fleet
     if fleet.store.in_etcd:
         servers = {name: advertise[name].address for name in fleet.servers}
@@ -217,7 +216,6 @@ def write_credentials(facts: FleetFacts, host: HostFacts, certificate: Secret | 
 
 
 def has_containers(host: HostFacts) -> bool:
-    """Whether the host has containers besides the store's."""
     return any(c.name not in (consul.CONTAINER, etcd.CONTAINER) for c in host.containers)
 
 

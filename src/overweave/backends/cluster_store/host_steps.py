@@ -27,7 +27,6 @@ class Situation(Planner):
 
     @property
     def peers(self) -> dict[str, str]:
-        """The address of each host."""
         return {name: advertise.address for name, advertise in self.advertise.items()}
 
     def config(self, name: str) -> str:
@@ -73,7 +72,6 @@ class HostSteps:
 
 
 def host_steps(situation: Situation, name: str) -> HostSteps:
-    """The steps that one host needs."""
     fleet, host = situation.fleet, situation.facts.hosts[name]
     files, restart = _files_and_restart(situation, name)
     run, wait = _run_and_wait(situation, name, restarts=bool(restart))

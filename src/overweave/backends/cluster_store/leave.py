@@ -106,7 +106,6 @@ class LeavingHost:
 
     @cached_property
     def users(self) -> tuple[Attachment, ...]:
-        """The users' containers on overlays."""
         return users_on_overlays(self.live, self.name)
 
     @cached_property

@@ -33,7 +33,6 @@ def without_host(live: Live, names: Collection[str]) -> Live:
 
 
 def limited_to(live: Live, names: Collection[str]) -> Live:
-    """The facts of these hosts only."""
 
     def only(by_host: Mapping[str, T]) -> dict[str, T]:
         return {name: value for name, value in by_host.items() if name in names}
@@ -65,7 +64,6 @@ def still_answers(live: Live, members: Sequence[ConsulMember], address: str) -> 
 
 
 def endpoints_at(live: Live, address: str) -> tuple[Endpoint, ...]:
-    """The endpoints that the store records at this address."""
     return tuple(e for e in live.endpoints if e.locator == address)
 
 

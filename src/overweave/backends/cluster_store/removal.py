@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from overweave.core.errors import DeadlineExceeded, EngineError, Refused, refuse
+from overweave.core.errors import EngineError, Refused, refuse
 from overweave.core.findings import refusals
 from overweave.core.model import Host
-from overweave.core.parallel import each
 from overweave.core.protocols import EngineReader
-from overweave.core.waiting import wait_until
+from overweave.core.waiting import holds_within
 from overweave.overlay import occupied
 from overweave.overlay.addresses import addresses
 from overweave.overlay.backend_removal import Dead, Removal
@@ -159,21 +158,17 @@ def _await_silence(session: Session, live: Live, name: str, address: str) -> Non
     gossip = {other: str(gossip_view.address) for other, gossip_view in live.facts.views.items()}
 
     def silent() -> bool:
-        answers = each(
-            gossip, lambda other: view(session.hosts[other], gossip[other]), cancel=session.cancel
-        ).all()
+        answers = session.each(gossip, lambda other: view(session.hosts[other], gossip[other])).all()
         views = {other: answer for other, answer in answers.items() if answer is not None}
         now = replace(live, facts=replace(live.facts, views=views))
         return not still_answers(now, store_agents(session), address)
 
-    try:
-        wait_until(silent, what="", seconds=SILENT_SECONDS, clock=session.clock)
-    except DeadlineExceeded:
+    if not holds_within(SILENT_SECONDS, silent, session.clock):
         raise Refused(
             f"the host is not dead: {address} still answers the other hosts' engines or store agents",
             host=name,
             hint=f"run `fab remove-host {name}` without --dead, or power the host off first",
-        ) from None
+        )
 
 
 OURS = ("overweave-anchor-", "overweave-probe-")

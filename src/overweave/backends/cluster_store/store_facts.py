@@ -6,7 +6,6 @@ import contextlib
 from dataclasses import replace
 
 from overweave.core.errors import StoreError
-from overweave.core.parallel import each
 from overweave.overlay.addresses import ENGINE_PORT
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
@@ -53,7 +52,7 @@ def _consul_state(session: Session, facts: FleetFacts, answers: ConsulAnswers) -
         )
     alive = (member.address for member in members if member.alive)
     hosts = dict.fromkeys(n for a in alive for n, host in facts.hosts.items() if host.interfaces.holding(a))
-    asked = each(hosts, lambda name: store_facts.agent(consul_client(session, name)), cancel=session.cancel)
+    asked = session.each(hosts, lambda name: store_facts.agent(consul_client(session, name)))
     agents = {agent.id: agent for agent in asked.values.values()}
     silent = {name: e.message for name, e in asked.errors.items()}
     answers = replace(answers, members=members, agents=agents, silent=silent)
@@ -101,5 +100,5 @@ def servers_of_etcd(
             etcd_client(session, server_host) if server_host else etcd_client(session, server=address)
         )
 
-    outcome = each([member.id for member in members], ask, cancel=session.cancel)
+    outcome = session.each([member.id for member in members], ask)
     return tuple((m, outcome.values.get(m.id) or outcome.errors[m.id].message) for m in members)

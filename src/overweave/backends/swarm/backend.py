@@ -20,9 +20,9 @@ from . import deploy, endpoints, gather, managers, nodes, staying
 from .preflight import swarm_nodes
 
 if TYPE_CHECKING:
+    from overweave.overlay.backend import Status
     from overweave.overlay.backend_checks import Checks
     from overweave.overlay.backend_removal import Removal
-    from overweave.overlay.backend_status import Status
 
 
 class SwarmBackend(Backend):

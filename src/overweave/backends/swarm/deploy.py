@@ -87,7 +87,6 @@ class SwarmPlanner(Planner):
 
     @cached_property
     def joining(self) -> list[JoinSwarm]:
-        """One step for each host that joins."""
         return [self._join(name) for name in self.others if not self.members[name].there]
 
     @cached_property
@@ -264,7 +263,6 @@ PHASES = (
 
 
 def deployment(facts: FleetFacts) -> Plan:
-    """The plan of what is missing."""
     return start_engines(facts) or make_plan_of(PHASES, SwarmPlanner(facts))
 
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from functools import partial
 
 from overweave.core.errors import EngineError, Refused
 from overweave.overlay.gather import ask_until, gather_facts
@@ -27,21 +28,24 @@ def gather_for_swarm(session: Session) -> FleetFacts:
     return facts
 
 
+def ask_managers(session: Session, names: Iterable[str]) -> SwarmFacts | None:
+    """What the first of them that answers says about the swarm."""
+    for name in names:
+        with contextlib.suppress(EngineError):
+            engine = session.hosts[name].engine
+            return replace(swarm.gather_nodes(engine), contents=swarm_contents.gather_contents(engine))
+    return None
+
+
 def gather(session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
     """Ask one of the managers, and repeat that for some seconds while running nodes are not ready yet."""
     members = {name: host.member for name, host in hosts.items() if host.member.active}
     managers = [name for name, member in members.items() if member.manager]
     running = {member.node for member in members.values()}
 
-    def ask() -> SwarmFacts | None:
-        for name in managers:
-            with contextlib.suppress(EngineError):
-                engine = session.hosts[name].engine
-                return replace(swarm.gather_nodes(engine), contents=swarm_contents.gather_contents(engine))
-        return None
-
     def is_complete(answer: SwarmFacts) -> bool:
         return all(node.ready for node in answer.nodes.values() if node.id in running)
 
+    ask = partial(ask_managers, session, managers)
     swarm_facts = ask_until(ask, is_complete, session.clock) if managers else None
     return FleetFacts(session.fleet, hosts, swarm=swarm_facts)

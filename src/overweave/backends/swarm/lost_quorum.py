@@ -15,7 +15,6 @@ from overweave.overlay.leaving import answering
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.roles import check_host, default_servers
 from overweave.overlay.session import Session
-from overweave.remote.apply.run import apply
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm import nodes as swarm
@@ -59,8 +58,7 @@ def make_recovery(session: Session, host: str) -> Planned:
 
 
 def forget(session: Session, gone: Sequence[str]) -> None:
-    """Remove the nodes of managers that are gone."""
-    apply(forgetting(gather_facts(session), gone), changes.step_context(session))
+    changes.apply_plan(session, forgetting(gather_facts(session), gone))
 
 
 def proven(session: Session, host: str, *, again: bool) -> Matrix:
@@ -71,7 +69,7 @@ def proven(session: Session, host: str, *, again: bool) -> Matrix:
     if not matrix.failed or not again:
         return matrix
     session.progress(host, "some pairs fail: restarting the engine, so that it announces its containers")
-    apply(make_plan(*restart(facts, host)), changes.step_context(session))
+    changes.apply_plan(session, make_plan(*restart(facts, host)))
     return changes.proven(session, gather_facts(session))
 
 

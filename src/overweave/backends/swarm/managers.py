@@ -21,7 +21,6 @@ NOT_KEPT = "also name a manager that is not locked: only that one can give the k
 
 
 def locked_managers(facts: FleetFacts) -> list[str]:
-    """Hosts whose managers wait for the key."""
     return [name for name in facts.fleet.names if facts.hosts[name].member.state == LOCKED]
 
 
@@ -89,7 +88,6 @@ def active_managers(facts: FleetFacts) -> list[str]:
 
 
 def with_managers(fleet: Fleet, names: Collection[str]) -> Fleet:
-    """The fleet with these hosts marked as managers, too."""
     return replace(fleet, hosts=tuple(replace(h, manager=h.manager or h.name in names) for h in fleet.hosts))
 
 
@@ -150,5 +148,4 @@ def succession(facts: FleetFacts, leaving: Node | None, name: str) -> Succession
 
 
 def promoted(plan: Plan) -> list[str]:
-    """The hosts that a plan makes managers."""
     return [step.name for step in plan.steps if isinstance(step, ChangeRole) and step.manager]

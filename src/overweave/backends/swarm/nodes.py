@@ -43,7 +43,6 @@ def former_nodes(facts: FleetFacts) -> dict[str, list[Node]]:
 
 
 def lost_nodes(facts: FleetFacts) -> list[Node]:
-    """The `former_nodes` of all hosts."""
     return [node for nodes in former_nodes(facts).values() for node in nodes]
 
 

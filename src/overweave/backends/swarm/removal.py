@@ -6,9 +6,9 @@ import contextlib
 from collections.abc import Callable
 from dataclasses import replace
 
-from overweave.core.errors import DeadlineExceeded, EngineError, Refused, refuse
+from overweave.core.errors import EngineError, Refused, refuse
 from overweave.core.model import Fleet, Host
-from overweave.core.waiting import wait_until
+from overweave.core.waiting import holds_within
 from overweave.overlay import occupied
 from overweave.overlay.backend_removal import Dead, Removal
 from overweave.overlay.gather import gather_facts
@@ -121,6 +121,5 @@ def _await_down(session: Session, live: Live, name: str, address: str) -> Live:
             latest = swarm.gather_nodes(session.hosts[manager].engine)
         return not leave.answers(latest, name, address)
 
-    with contextlib.suppress(DeadlineExceeded):
-        wait_until(missed, what="", seconds=MISSED_SECONDS, clock=session.clock)
+    holds_within(MISSED_SECONDS, missed, session.clock)
     return replace(live, facts=replace(live.facts, swarm=latest))

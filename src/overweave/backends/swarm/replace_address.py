@@ -12,7 +12,6 @@ from overweave.overlay.gather_details import gather_details
 from overweave.overlay.preflight import firewall, paths, tunnel
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
-from overweave.remote.apply.run import apply
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.rejoin import gather_connections, read_record
 from overweave.remote.steps import Plan
@@ -48,7 +47,7 @@ def make_plan(session: Session, facts: FleetFacts, name: str) -> Plan:
 
 def carry_out(session: Session, plan: Plan) -> Matrix:
     try:
-        apply(plan, changes.step_context(session))
+        changes.apply_plan(session, plan)
     except OverweaveError as e:
         e.also.append("the same command resumes from here")
         raise

@@ -68,7 +68,6 @@ def describe_staying(facts: FleetFacts) -> list[str]:
 
 
 def list_contents(contents: Contents, networks: Sequence[str], nodes: Sequence[str]) -> list[str]:
-    """The contents of a swarm: each kind with its names."""
     kinds = {
         "service": [service.name for service in contents.services],
         "secret": contents.secrets,
@@ -89,7 +88,6 @@ def users_networks(facts: FleetFacts) -> list[str]:
 
 
 def joined_by_deployment(facts: FleetFacts) -> list[str]:
-    """Hosts that joined their swarm by a deployment."""
     hosts = (facts.hosts[name] for name in facts.fleet.names)
     return [host.name for host in hosts if host.member.there and host.before and not host.before.swarm]
 
@@ -167,7 +165,6 @@ def _nodes(facts: FleetFacts, network: str, ids: frozenset[str], contents: Conte
 
 
 def dead(fleet: Fleet, node: Node) -> Refused:
-    """The refusal because of a node that does not answer."""
     return Refused(
         f"the swarm keeps the overlay for {node.name} ({node.address}), whose node is {node.state}",
         hint=f"if it is gone for good, run `fab remove-host {node.name} --dead -H {','.join(fleet.names)}`; "

@@ -49,8 +49,6 @@ def teardown(facts: FleetFacts) -> Plan:
 
 @frozen
 class Teardown:
-    """The facts of all hosts, and what follows from them for the whole teardown."""
-
     facts: FleetFacts
 
     @property

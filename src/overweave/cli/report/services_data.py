@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from overweave.backends.swarm.services.matrix import KINDS, ServiceProof
-from overweave.backends.swarm.services.results import ExistingProof, Proven
+from overweave.backends.swarm.services.matrix import KINDS, ExistingProof, Proven, ServiceProof
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.syn_verdicts import NotChecked
 

@@ -7,8 +7,14 @@ from collections.abc import Iterable, Iterator
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from overweave.backends.swarm.services.matrix import LARGE, MESH_PORT, ServiceProof
-from overweave.backends.swarm.services.results import ExistingProof, PathResult, Proven
+from overweave.backends.swarm.services.matrix import (
+    LARGE,
+    MESH_PORT,
+    ExistingProof,
+    PathResult,
+    Proven,
+    ServiceProof,
+)
 from overweave.core.wording import counted
 from overweave.overlay.proof.matrix import Verdict, shown_detail
 from overweave.overlay.syn_verdicts import NotChecked, is_red, some

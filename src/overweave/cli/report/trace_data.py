@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from overweave.networks.trace.by_alias import Alias
+from overweave.networks.trace.find_container import Alias
 from overweave.networks.trace.model import Calls, Hop, Trace, TracedPath
 from overweave.networks.trace.port import PortCheck
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from overweave.networks.trace.by_alias import Alias
+from overweave.networks.trace.find_container import Alias
 from overweave.networks.trace.port import TCP, PortCheck
 from overweave.overlay.syn_probes import CLOSED
 from overweave.overlay.syn_verdicts import MANY, some

@@ -3,16 +3,15 @@ each one. A rollback works as long as the store exists."""
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
 from overweave.backends.cluster_store.preflight import store
-from overweave.core.errors import EngineError, OverweaveError, Refused, refuse
+from overweave.backends.swarm.gather import ask_managers
+from overweave.core.errors import OverweaveError, Refused, refuse
 from overweave.core.findings import Finding, refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import CONSUL, SWARM
-from overweave.core.parallel import each
 from overweave.overlay import changes
 from overweave.overlay.converge import converge
 from overweave.overlay.gather import gather_facts
@@ -21,11 +20,7 @@ from overweave.overlay.preflight.checks import findings
 from overweave.overlay.proof import proof_record
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
-from overweave.remote.apply.run import apply
-from overweave.remote.facts.swarm import contents as swarm_contents
 from overweave.remote.facts.swarm import migration as facts_of_move
-from overweave.remote.facts.swarm import nodes as swarm
-from overweave.remote.facts.swarm.nodes import SwarmFacts
 from overweave.remote.steps import Plan
 
 from . import preflight as migration_preflight
@@ -51,10 +46,9 @@ def gather_site(session: Session) -> Site:
     """Like `gather_facts` for a fleet with a store, whichever hosts have already moved."""
     session.continue_with(replace(session.fleet, backend=CONSUL))
     facts = gather_facts(session)
-    state = each(
+    state = session.each(
         session.fleet.names,
         lambda name: facts_of_move.gather_migration(session.hosts[name], facts.hosts[name]),
-        cancel=session.cancel,
     ).all()
     return Site(facts, state)
 
@@ -63,20 +57,11 @@ def make_migration(session: Session, to: str) -> Migration:
     """Raises `Refused`, or `FleetError` with several of them, for everything that can't move."""
     site = gather_site(session)
     if to == CONSUL:
-        refuse(refusals_for_losses(site, _ask_manager(session, site)))
+        refuse(refusals_for_losses(site, ask_managers(session, filter(site.joined, site.fleet.names))))
         return Migration(to, (), to_store(site))
     problems = _check(session, site)
     refuse(refusals(problems))
     return Migration(to, tuple(problems), _turns_to_swarm(site))
-
-
-def _ask_manager(session: Session, site: Site) -> SwarmFacts | None:
-    """What a manager says about the swarm; None if no manager answers."""
-    for name in filter(site.joined, site.fleet.names):
-        with contextlib.suppress(EngineError):
-            engine = session.hosts[name].engine
-            return replace(swarm.gather_nodes(engine), contents=swarm_contents.gather_contents(engine))
-    return None
 
 
 def apply_migration(session: Session, migration: Migration, before: Callable[[Turn], None]) -> Matrix | None:
@@ -93,7 +78,7 @@ def apply_migration(session: Session, migration: Migration, before: Callable[[Tu
         nonlocal matrix
         for turn in turns:
             before(turn)
-            apply(turn.plan, changes.step_context(session))
+            changes.apply_plan(session, turn.plan)
             if turn.proves:
                 matrix = _proven(session, migration.to, turn)
 
@@ -125,8 +110,7 @@ def make_finish(session: Session) -> Plan:
 
 
 def finish_migration(session: Session, plan: Plan) -> Matrix:
-    """Remove the store, and prove the fleet without it."""
-    apply(plan, changes.step_context(session))
+    changes.apply_plan(session, plan)
     return _prove(session, SWARM, session.fleet.names)
 
 

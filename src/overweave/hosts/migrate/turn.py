@@ -92,7 +92,6 @@ class Site:
         return isinstance(unit, Unit) and unit.will_use_store
 
     def stops(self, name: str) -> tuple[str, ...]:
-        """The users' containers that stop when the host's engine restarts."""
         return users_containers(self.host(name).engine)
 
     def remove_records(self, why: str) -> Stage:

@@ -93,7 +93,6 @@ def _refuse_to_join(host: str, network: str, container: ContainerFact) -> Refuse
 def _join(
     host: HostFacts, network: str, joining: Joining, container: ContainerFact, leaving: Collection[Connection]
 ) -> Iterator[ConnectContainer | LeaveNetwork]:
-    """Connect a container, or reconnect it if its aliases or address differ."""
     endpoint = _endpoint_on(container, network)
     if endpoint is not None and (host.name, network, container.name) not in leaving:
         wrong = _differences(joining, container, endpoint, ours=_is_ours(host, network, container))

@@ -10,7 +10,6 @@ from overweave.core.errors import Refused, UsageError, refuse
 from overweave.core.findings import Finding, Severity, refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.core.parallel import each
 from overweave.overlay import changes
 from overweave.overlay import validate as overlay_validate
 from overweave.overlay.backend import backend_of
@@ -21,7 +20,6 @@ from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.run import prove
 from overweave.overlay.session import Session
 from overweave.remote.apply.fleet_context import Done
-from overweave.remote.apply.run import apply
 from overweave.remote.facts.declared_networks import network_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.networks import HostNetworks, gather_networks
@@ -74,7 +72,7 @@ def gather(session: Session) -> Observed:
         parents = gather_parents(host) if name in on_parent else Parents()
         return gather_networks(host, devices=False), parents
 
-    answers = each(fleet.names, of_host, cancel=session.cancel).all()
+    answers = session.each(fleet.names, of_host).all()
     networks = {name: answer[0] for name, answer in answers.items()}
     return Observed(facts, networks, {name: answer[1] for name, answer in answers.items()})
 
@@ -119,12 +117,7 @@ def apply_networks(session: Session, *, replaces: bool, before: Callable[[Reconc
         return again.plan
 
     left = "the networks still differ from what is wanted"
-    converge(
-        reconciliation.plan,
-        lambda one: apply(one, changes.step_context(session), done),
-        plan_again,
-        left=left,
-    )
+    converge(reconciliation.plan, lambda one: changes.apply_plan(session, one, done), plan_again, left=left)
     return Outcome(reconciliation, done, _proofs(session, reconciliation.plan))
 
 
@@ -137,7 +130,7 @@ def validate(session: Session, network: WantedNetwork, choice: Choice) -> Matrix
         )
     facts = gather_facts(session)
     names = [name for name in network.hosts if name in session.fleet.names]
-    parents = each(names, lambda name: gather_parents(session.hosts[name]), cancel=session.cancel).all()
+    parents = session.each(names, lambda name: gather_parents(session.hosts[name])).all()
     used = (own.interfaces.get(network.parents[host]) for host, own in parents.items())
     mtu = min((parent.mtu for parent in used if parent), default=1500)
     with overlay_validate.probing(session, facts, new=True):
@@ -145,7 +138,6 @@ def validate(session: Session, network: WantedNetwork, choice: Choice) -> Matrix
 
 
 def declared_non_overlay(fleet: Fleet) -> WantedNetwork | None:
-    """The listed network that is to be proven, unless it is an overlay."""
     listed = (network for network in fleet.networks or () if network.name == fleet.network.name)
     return next((network for network in listed if not network.everywhere), None)
 

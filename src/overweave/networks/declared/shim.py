@@ -39,7 +39,6 @@ def device_of(network: str) -> str:
 
 
 def unit(network: WantedNetwork, host: str) -> str:
-    """The unit that creates a network's shim on a host."""
     device, parent = device_of(network.name), network.parents[host]
     mode = network.mode or DEFAULT_MODES[network.driver]
     commands = [f"ip link add {device} link {parent} type {network.driver} mode {mode}"]

@@ -28,8 +28,6 @@ UNSET = "unset"
 
 @frozen
 class Difference:
-    """An attribute of a network, its value, and the wanted one."""
-
     attribute: str
     is_: str
     wanted: str

@@ -8,7 +8,7 @@ from dataclasses import replace
 from overweave.agent.ping import SMALL
 from overweave.core.model import VXLAN_OVERHEAD
 
-from . import between_hosts, through_tunnel
+from . import between_hosts
 from . import on_host as local
 from .capture import Capture, Sight
 from .echo import Echo
@@ -72,7 +72,7 @@ def trace_path(source: End, target: End, network: Network, *, known: Mapping[str
 
 def _underlay(near: Switch, far: Switch) -> list[Hop]:
     if near.side.tunnel.settings or far.side.tunnel.settings:
-        return through_tunnel.hops(near, far)
+        return between_hosts.through_tunnel(near, far)
     vtep = far.side.vtep
     route = near.side.routes.get(vtep)
     sender = route.source if route and route.source else near.side.vtep
@@ -117,7 +117,6 @@ def places(trace: Trace) -> tuple[Space, ...]:
 
 
 def with_echoes(trace: Trace, echo: Echo, back: Echo) -> Trace:
-    """The trace with the results of the real packets."""
     return replace(
         trace,
         there=replace(trace.there, echo=echo) if trace.there else None,

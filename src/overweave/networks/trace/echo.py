@@ -12,7 +12,7 @@ from overweave.core.frozen import frozen
 from overweave.core.parallel import Cancel
 from overweave.core.protocols import Clock, Reader
 from overweave.overlay.agent_stages import BYE, StagedReport, reaches
-from overweave.overlay.proof.agent_report import SERIES
+from overweave.overlay.proof.agents import SERIES
 from overweave.remote.agent import Program
 
 SECONDS = 10

@@ -94,7 +94,6 @@ def switch(side: Side, network: Network, endpoint: Endpoint) -> Switch:
 
 
 def enter(space: Space, command: str) -> str:
-    """A command to type on the host, which runs in a namespace."""
     inside = f"nsenter --net={space.path} {command}" if space.path else command
     return f"`{inside}` on {space.host}"
 

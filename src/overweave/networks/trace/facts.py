@@ -55,12 +55,10 @@ class Side:
 
     @property
     def links(self) -> Sequence[Link]:
-        """Of the host's own namespace."""
         return self.own.links if self.own else ()
 
     @property
     def addresses(self) -> frozenset[str]:
-        """All addresses of the host itself."""
         return frozenset(
             a.partition("/")[0] for link in self.links for a in (*link.addresses, *link.addresses6)
         )

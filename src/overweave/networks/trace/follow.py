@@ -6,7 +6,6 @@ import secrets
 from collections.abc import Sequence
 from dataclasses import replace
 
-from overweave.core.parallel import each
 from overweave.overlay.session import Session
 from overweave.remote.facts.containers import ContainerFact, Endpoint
 
@@ -64,16 +63,15 @@ def gather_ends(session: Session, ends: Sequence[ContainerFact], network_id: str
     hosts = list(dict.fromkeys(end.host for end in ends))
 
     def gather_side(name: str) -> Side:
-        return sides_of.gather_ends(
-            session.hosts[name], [end for end in ends if end.host == name], network_id
-        )
+        here = [end for end in ends if end.host == name]
+        return sides_of.gather_ends(session.hosts[name], here, network_id)
 
     def gather_underlay(name: str) -> Side:
         peers = [sides[other].vtep for other in hosts if other != name]
         return sides_of.gather_underlay(session.hosts[name], sides[name], peers)
 
-    sides = each(hosts, gather_side, cancel=session.cancel).all()
-    sides = each(hosts, gather_underlay, cancel=session.cancel).all()
+    sides = session.each(hosts, gather_side).all()
+    sides = session.each(hosts, gather_underlay).all()
     first, second = (
         End(container, endpoint, sides[container.host])
         for container in ends
@@ -90,9 +88,7 @@ def _send_both(
     token = secrets.token_hex(8)
     if not watched:
         ends = (pair, pair[::-1])
-        there, back = (
-            each((0, 1), lambda n: _send(session, *ends[n], token), cancel=session.cancel).all().values()
-        )
+        there, back = session.each((0, 1), lambda n: _send(session, *ends[n], token)).all().values()
         return None, there, back
     answers: list[Echo] = []
     captured = capture.watch(

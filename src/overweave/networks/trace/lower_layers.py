@@ -6,7 +6,6 @@ from dataclasses import replace
 
 from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Outage
-from overweave.core.parallel import each
 from overweave.overlay.backend import with_backend
 from overweave.overlay.doctor.lower_layers import HANGS, dead_paths, outages
 from overweave.overlay.gather import gather_facts
@@ -57,7 +56,7 @@ def with_cause(session: Session, trace: Trace) -> Trace:
 def _without_engines(session: Session) -> FleetFacts:
     """An engine that is cut off from its store hangs, and its unit has all that the checks need."""
     names = session.fleet.names
-    hosts = each(names, lambda name: gather_host(session.hosts[name], HANGS), cancel=session.cancel).all()
+    hosts = session.each(names, lambda name: gather_host(session.hosts[name], HANGS)).all()
     return session.remember(FleetFacts(resolve_tunnel(with_backend(session.fleet, hosts), hosts), hosts))
 
 

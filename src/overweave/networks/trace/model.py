@@ -10,8 +10,8 @@ from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.overlay.proof.matrix import Verdict
 
-from .by_alias import Alias
 from .echo import Echo
+from .find_container import Alias
 from .port import PortCheck
 
 
@@ -125,7 +125,6 @@ class TracedPath:
 
     @property
     def broken(self) -> Hop | None:
-        """The first hop with a problem."""
         return next((hop for hop in self.hops if not hop.ok), None)
 
     @property

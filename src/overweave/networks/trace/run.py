@@ -6,16 +6,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from overweave.core.errors import EngineError, UsageError
-from overweave.core.parallel import each
 from overweave.overlay.session import Session
 from overweave.overlay.syn_verdicts import some
 from overweave.remote.facts import containers
 from overweave.remote.facts.containers import ContainerFact, Listed
 
 from . import to_service
-from .by_alias import Alias, by_service, find_alias
 from .common_network import common
-from .find_container import choose, matches
+from .find_container import Alias, by_service, choose, find_alias, matches
 from .follow import follow
 from .model import Stopped, Trace
 from .port import Port, check_port
@@ -85,10 +83,8 @@ def _find_target(
 
 def _list_containers(session: Session) -> tuple[list[Listed], dict[str, str]]:
     """All containers, and why some hosts did not list theirs. Raises if none answers."""
-    outcome = each(
-        session.fleet.names,
-        lambda name: containers.listing(session.hosts[name].engine, name),
-        cancel=session.cancel,
+    outcome = session.each(
+        session.fleet.names, lambda name: containers.listing(session.hosts[name].engine, name)
     )
     if not outcome.values:
         outcome.all()

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from overweave.core.errors import Refused, UsageError
-from overweave.core.parallel import each
 from overweave.overlay.service_tasks import Placed, find_tasks
 from overweave.overlay.session import Session
 from overweave.overlay.syn_probes import Netns, Request, SynProbe, send_probes
@@ -29,7 +28,7 @@ TURNS = 12
 
 def known_services(session: Session) -> dict[str, tuple[str, str]]:
     """For each name a manager to ask, and the id. Empty if no host is a manager."""
-    listed = each(session.hosts, lambda h: services.listing(session.hosts[h].engine), cancel=session.cancel)
+    listed = session.each(session.hosts, lambda h: services.listing(session.hosts[h].engine))
     return {name: (host, id_) for host, ids in listed.values.items() for name, id_ in ids.items()}
 
 
@@ -51,7 +50,7 @@ def trace(
             hint=f"name the container of one of its tasks: see `docker service ps {service.name}`",
         )
     result = Trace(f"{client.name} on {client.host}", f"service {service.name}")
-    members = each(session.hosts, lambda h: nodes.member(session.hosts[h].engine), cancel=session.cancel)
+    members = session.each(session.hosts, lambda h: nodes.member(session.hosts[h].engine))
     placed = find_tasks(session, service, {its.node: host for host, its in members.values.items()})
     shared = _shared(client, placed, network)
     if isinstance(shared, Stopped):

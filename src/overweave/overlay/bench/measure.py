@@ -213,7 +213,6 @@ class _Bench:
             raise _NoResult(f"{source} reports {e}") from e
 
     def _order(self, plane: str, what: str, source: str, target: str, streams: int = 1) -> int:
-        """Have ``source`` send to ``target``, and wait for the end of it."""
         number, sender = next(self._numbers), self._agents[plane, source]
         end, port = self.ends[target], self._agents[plane, target].report.port
         address = end.inner if plane == OVERLAY else end.outer

@@ -5,21 +5,19 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from overweave.core.errors import CommandFailed, FleetError, UsageError, refuse
-from overweave.core.parallel import each
-from overweave.overlay.addresses import addresses, underlay_addresses
-from overweave.overlay.changes import step_context
+from overweave.core.errors import CommandFailed, FleetError, UsageError
+from overweave.overlay.addresses import known_addresses, underlay_addresses
+from overweave.overlay.changes import apply_plan, step_context
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.session import Session
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.tuning import LinkSettings, gather_link
 from overweave.remote.steps import ProvePairs, Stage, TuneLink, make_plan
 
-from .advice import advice
 from .ends import End, find_ends
 from .figures import RATES, Benchmark, Measured
 from .measure import Wanted, measure, overlay_rates
-from .settings import removal
+from .settings import advice, removal
 from .trials import TURNS, Trial, compare, trial_rounds
 
 
@@ -29,18 +27,13 @@ class Bench:
         if len(session.fleet.hosts) < 2:
             raise UsageError("a benchmark needs two hosts", hint="as in fab bench-overlay -H host1,host2")
         self._session, self._wanted, self._facts = session, wanted, gather_facts(session)
-        self._advertise, refused = addresses(self._facts)
-        refuse(refused)
+        self._advertise = known_addresses(self._facts)
         self._ends = self._find_ends()
 
     def links(self) -> Mapping[str, LinkSettings]:
         """The interfaces by which packets leave the hosts, also below a tunnel."""
         session, (outer, _) = self._session, underlay_addresses(self._facts)
-        return each(
-            outer,
-            lambda name: gather_link(session.hosts[name], outer[name].interface),
-            cancel=session.cancel,
-        ).all()
+        return session.each(outer, lambda name: gather_link(session.hosts[name], outer[name].interface)).all()
 
     def measure(self, tried: Collection[str] = ()) -> Benchmark:
         session = self._session
@@ -73,7 +66,7 @@ class Bench:
         if kept := trial.kept:
             keep = Stage(kind, tuple(step for step in steps if step.host in kept), guarded=True)
             prove = Stage("proof", (ProvePairs("", "speed is of no use with broken packets", kept),))
-            apply(make_plan(keep, prove), step_context(self._session))
+            apply_plan(self._session, make_plan(keep, prove))
             self._ends = self._find_ends()
         return trial
 
@@ -102,10 +95,9 @@ class Bench:
 
     def _find_ends(self) -> Mapping[str, End]:
         session, hosts = self._session, self._facts.hosts
-        return each(
+        return session.each(
             session.fleet.names,
             lambda name: find_ends(session.hosts[name], session.fleet, hosts[name], self._advertise[name]),
-            cancel=session.cancel,
         ).all()
 
 

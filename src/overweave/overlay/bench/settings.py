@@ -1,14 +1,16 @@
-"""Settings of an interface that may make the overlay faster, and the steps to them and back. Pure."""
+"""What may make the overlay faster: advice, and the steps to settings of an interface and back. Pure."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from overweave.core.render import render
 from overweave.overlay.preflight.kernel import RISKY, STACKED_DRIVERS
 from overweave.remote.facts.tuning import FILES, GRO, OFFLOADS, QUEUE, UNITS, LinkSettings
 from overweave.remote.steps import RemoveUnit, TuneLink
+
+from .figures import USER_SPACE, Benchmark, Limit
 
 CHECKSUMS = (
     "tx-checksum-ip-generic",
@@ -87,3 +89,35 @@ def _commands(link: LinkSettings) -> Iterator[tuple[str, str, str]]:
     if link.queue is not None and link.queue < USUAL_QUEUE:
         command = f"ip link set dev {link.interface} txqueuelen"
         yield QUEUE, f"{command} {USUAL_QUEUE}", f"{command} {link.queue}"
+
+
+JUMBO = 9000
+KERNEL_MODULE = (
+    "boot a kernel in which `modprobe wireguard` works (Linux 5.6 or later, with its modules); the tunnel "
+    "then uses it by itself"
+)
+
+
+def advice(
+    result: Benchmark, links: Mapping[str, LinkSettings], tried: Collection[str] = ()
+) -> tuple[Limit, ...]:
+    """``tried`` are the kinds of settings that have just had their trial."""
+    if slow := tuple(host for host, device in result.devices.items() if device.tunnel == USER_SPACE):
+        # No setting of an interface makes up for that.
+        return (Limit("advice", KERNEL_MODULE, slow),)
+    hosts: dict[str, list[str]] = {}
+    for kind, steps in candidates(links).items():
+        if kind not in tried:
+            hosts[f"`fab bench-overlay --tune` tries {kind}, as {WHY[kind]}"] = [step.host for step in steps]
+    for host, link in links.items():
+        for reason in left_alone(link):
+            hosts.setdefault(reason, []).append(host)
+    is_busy = any(limit.kind == "cpu" for limit in result.limits)
+    # An interface with less than Ethernet's MTU is mostly a VPN's, which must not get more.
+    if is_busy and all(d.mtu <= 1500 if d.tunnel else d.mtu == 1500 for d in result.devices.values()):
+        larger = (
+            f"fewer, larger packets: if the switches support an MTU of {JUMBO}, set it on the interfaces, "
+            f"and run `fab deploy-overlay --mtu {JUMBO} --replace-network`"
+        )
+        hosts[larger] = list(result.hosts)
+    return tuple(Limit("advice", text, tuple(names)) for text, names in hosts.items())

@@ -67,7 +67,6 @@ def trial_rounds(hosts: Sequence[str], changed: Collection[str]) -> list[tuple[P
 
 
 def compare(turns: Sequence[Sequence[Measured]]) -> tuple[Comparison, ...]:
-    """``turns`` has the measurements of each of `TURNS`."""
     values: dict[tuple[Pair, str], tuple[list[float], list[float]]] = {}
     for is_on, pairs in zip(TURNS, turns, strict=True):
         for pair in pairs:

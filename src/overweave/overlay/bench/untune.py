@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from overweave.core.parallel import each
-from overweave.overlay.changes import step_context
+from overweave.overlay.changes import apply_plan
 from overweave.overlay.session import Session
-from overweave.remote.apply.run import apply
 from overweave.remote.facts.tuning import tuned
 from overweave.remote.steps import Plan, Stage, make_plan
 
@@ -17,11 +15,11 @@ WHY = "that restores the settings which the interface had before --tune"
 
 
 def make_untuning(session: Session, hosts: Sequence[str]) -> Plan:
-    kinds = each(hosts, lambda host: tuned(session.hosts[host]), cancel=session.cancel).all()
+    kinds = session.each(hosts, lambda host: tuned(session.hosts[host])).all()
     steps = (removal(host, kind, WHY) for host in hosts for kind in reversed(kinds[host]))
     return make_plan(Stage("tuning", tuple(steps)))
 
 
 def untune(session: Session, plan: Plan) -> None:
     if plan:
-        apply(plan, step_context(session))
+        apply_plan(session, plan)

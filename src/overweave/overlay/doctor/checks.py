@@ -9,7 +9,7 @@ from overweave.overlay.backend_checks import merged
 from overweave.overlay.layers import rank
 from overweave.remote.facts.live import Live
 
-from . import aliases, containers, endpoints, engines, forwarding, from_preflight, leftovers, tunnel
+from . import containers, endpoints, engines, forwarding, from_preflight, leftovers, tunnel
 from .fault import Fault
 from .places import Places, find
 
@@ -24,7 +24,7 @@ CHECKS: tuple[Check, ...] = (
     endpoints.macs,
     endpoints.gateways,
     endpoints.names,
-    aliases.shared,
+    endpoints.aliases,
     containers.without_network,
     containers.without_overlay,
     leftovers.devices,

@@ -7,6 +7,10 @@ from ipaddress import IPv4Address
 
 from overweave.core.findings import error, warning
 from overweave.core.grouping import grouped
+from overweave.core.printable import one_line
+from overweave.overlay.session import Session
+from overweave.overlay.syn_verdicts import some
+from overweave.remote.facts.attachments import Attachment, inspect_aliases
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import HoldAddresses, RejoinNetwork
 
@@ -86,7 +90,6 @@ def names(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def filling(where: str, used: int, size: int) -> Iterator[Fault]:
-    """A fault if the addresses of a subnet run out."""
     if size and used > FULL * size:
         full = used >= size
         seen = f"{'all' if full else f'{used} of'} {size} addresses of {where} are in use"
@@ -109,3 +112,55 @@ def holding(live: Live, network: str, addresses: tuple[str, ...], why: str) -> H
 def rejoin(place: Place, why: str, keep: HoldAddresses | None = None) -> RejoinNetwork:
     a = place.attachment
     return RejoinNetwork(place.host, why, a.container, a.network, a.network_name, keep, endpoint=a.endpoint)
+
+
+def gather_aliases(session: Session, live: Live) -> dict[str, frozenset[str]]:
+    """The aliases of the Compose containers that `aliases` compares, by endpoint."""
+    members = dict.fromkeys(member for _, members in _overlays(live) for member in members)
+    wanted = grouped((host, attachment) for host, attachment in members if attachment.project)
+    found = session.each(wanted, lambda host: inspect_aliases(session.hosts[host].engine, wanted[host]))
+    return {endpoint: names for of_host in found.all().values() for endpoint, names in of_host.items()}
+
+
+def aliases(live: Live, places: Places) -> Iterator[Fault]:
+    """Names that lead to containers of several Compose projects: Compose makes the name of a service an alias
+    on each of its networks, and an overlay has one DNS for all. Replicas share their alias on purpose."""
+    for network, members in _overlays(live):
+        holders = grouped((name, (host, one)) for host, one in members for name in one.names(live.aliases))
+        for name, its in sorted(holders.items()):
+            on_overlay = [one for _, one in its if one.network == network]
+            # `names` has containers with one name.
+            is_alias = any(one.container.lower() != name for _, one in its)
+            if on_overlay and is_alias and len({one.project for _, one in its}) > 1:
+                yield _shared_alias(name, on_overlay[0].network_name, its)
+
+
+def _shared_alias(name: str, network: str, holders: list[tuple[str, Attachment]]) -> Fault:
+    by_project = grouped((one.project, f"{one.container} on {host}") for host, one in holders)
+    owners = "; ".join(
+        f"{f'project {project}' if project else 'outside of Compose'}: {some(containers)}"
+        for project, containers in sorted(by_project.items())
+    )
+    name = one_line(name, 60)
+    finding = warning(
+        "endpoints.aliases",
+        f"the name {name} has several owners for containers on {network} ({owners})",
+        matters="requests for it can reach the containers of another project (moby#41532)",
+        fix=f"give the service or its alias a name of its own in each project, "
+        f"as in {max(by_project)}-{name}; then `docker compose up -d --remove-orphans`",
+    )
+    return Fault(finding)
+
+
+def _overlays(live: Live) -> Iterator[tuple[str, list[tuple[str, Attachment]]]]:
+    """For each overlay, the endpoints whose names its containers resolve, with their hosts. Those on the
+    containers' other networks count: a name on the overlay can hide a project's private one."""
+    running = [
+        (host, one) for host, its in live.hosts.items() for one in its.attachments or () if one.running
+    ]
+    for network in live.networks:
+        on_it = {(host, one.container) for host, one in running if one.network == network}
+        seen = {one.network for host, one in running if (host, one.container) in on_it}
+        # Other overlays have their own turn.
+        seen -= live.networks.keys() - {network}
+        yield network, [(host, one) for host, one in running if one.network in seen and one.has_dns]

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from overweave.core.errors import DeadlineExceeded
 from overweave.core.findings import Severity
-from overweave.core.parallel import each
 from overweave.core.protocols import Clock
-from overweave.core.waiting import wait_until
+from overweave.core.waiting import holds_within
 from overweave.overlay.addresses import addresses
 from overweave.overlay.backend import backend_of
 from overweave.overlay.dead_engine import last_words
@@ -22,8 +19,8 @@ from overweave.overlay.tunnel.relays import relays_of
 from overweave.remote.facts import live
 from overweave.remote.facts.live import Live
 
-from .aliases import gather_aliases
 from .checks import faults
+from .endpoints import gather_aliases
 from .fault import Checkup, Fault, folded
 from .lower_layers import dead_paths, of_hanging_hosts
 
@@ -74,8 +71,7 @@ def lasting(
         return moment() <= clock.monotonic() - started
 
     if moment():
-        with contextlib.suppress(DeadlineExceeded):
-            wait_until(settled, what="", seconds=longest, clock=clock, interval=0.3)
+        holds_within(longest, settled, clock, interval=0.3)
     return tuple(fault for fault in latest if fault.key in suspects or not _needs_recheck(fault))
 
 
@@ -85,12 +81,11 @@ def gather_all(session: Session, *, quiet: bool = False) -> Live:
     backend = backend_of(session.fleet)
     if not quiet:
         session.progress("", f"inspecting the containers, the FDB and the {backend.noun}'s records")
-    hosts = each(
+    hosts = session.each(
         session.fleet.names,
         lambda name: live.gather_overlay(
             session.hosts[name], engine_died=bool(last_words(facts.hosts[name]))
         ),
-        cancel=session.cancel,
     ).all()
     advertise, _ = addresses(facts)
     chosen = {name: own_address.address for name, own_address in advertise.items()}

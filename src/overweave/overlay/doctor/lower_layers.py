@@ -11,7 +11,6 @@ from dataclasses import replace
 
 from overweave.core.errors import EngineSilent, Refused, refuse
 from overweave.core.findings import Finding, Outage
-from overweave.core.parallel import each
 from overweave.overlay.addresses import addresses
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import gather_machines, measure_paths
@@ -41,7 +40,7 @@ def outages(session: Session, facts: FleetFacts, red: Collection[tuple[str, str]
     if session.hanging:
         fleet = replace(facts.fleet, hosts=(*facts.fleet.hosts, *(h.host for h in session.hanging.values())))
         session = session.with_fleet(fleet)
-        more = each(session.hanging, lambda n: gather_host(session.hosts[n], HANGS), cancel=session.cancel)
+        more = session.each(session.hanging, lambda n: gather_host(session.hosts[n], HANGS))
         facts = replace(facts, fleet=fleet, hosts={**facts.hosts, **more.all()})
     facts = replace(facts, machines=gather_machines(session, facts))
     live = Live(facts, {}, None)

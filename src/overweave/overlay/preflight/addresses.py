@@ -24,7 +24,6 @@ TAKEN = 3
 
 
 def _free_subnet(facts: FleetFacts) -> str:
-    """What to do if the wanted subnet is taken."""
     free = free_overlay_subnet(facts, facts.fleet.network.subnet.prefixlen)
     if free is None:
         return "choose another subnet with --subnet or `network: subnet:`"

@@ -37,7 +37,6 @@ def covered_by_pools(facts: FleetFacts) -> list[tuple[IPv4Network, NeededSubnet]
 
 
 def covered_by(facts: FleetFacts, subnets: Iterable[IPv4Network]) -> list[tuple[IPv4Network, NeededSubnet]]:
-    """Those of ``subnets`` that cover something that a host reaches, each with that."""
     return list(_covered(subnets, _widest(facts)))
 
 

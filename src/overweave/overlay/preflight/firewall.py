@@ -21,11 +21,10 @@ from overweave.remote.firewall.evaluate import Dropped, address_ranges, drops
 from overweave.remote.firewall.remedy import describe_rule, remedy
 from overweave.remote.firewall.rules import Address, Packet, RuleAction, Tool
 
-from .engine_settings import writes_no_rules
-from .firewall_relay import relays
+from .engine import writes_no_rules
+from .firewall_relay import Samples, relays
 from .firewall_tunnel import tunnel_port as tunnel_port
 from .needed_ports import GOSSIP, needs_by_host, vxlan_udp_port
-from .samples import Samples
 
 MANY = 10
 """The most findings about rules for one host, which may drop everything in a thousand ways."""
@@ -92,8 +91,7 @@ def _planes(facts: FleetFacts) -> list[_Plane]:
 
 
 def _judge_rules(facts: FleetFacts) -> Iterator[_Verdict]:
-    for plane in _planes(facts):
-        yield from _judge_plane(facts, plane)
+    return (verdict for plane in _planes(facts) for verdict in _judge_plane(facts, plane))
 
 
 def _judge_plane(facts: FleetFacts, plane: _Plane) -> Iterator[_Verdict]:
@@ -144,7 +142,6 @@ def _as_finding(facts: FleetFacts, verdict: _Verdict) -> Finding:
 
 
 def _arrived(facts: FleetFacts, direction: tuple[str, str], packet: Packet, frames: Port) -> bool:
-    """Whether such a packet arrived when the paths between the hosts were measured."""
     path = facts.pairs.paths.get(direction) if facts.pairs else None
     return bool(path and path.passes(_port_of(packet), frames))
 
@@ -154,7 +151,6 @@ def _port_of(packet: Packet) -> Port:
 
 
 def own_address(host: HostFacts, address: str) -> IPv4Interface | IPv6Interface:
-    """One of a host's addresses, with its network."""
     owned = (a for i in host.interfaces.all for a in i.of_family(address) if str(a.ip) == address)
     return next(owned, ip_interface(address))
 

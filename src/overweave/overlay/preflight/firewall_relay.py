@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from ipaddress import IPv4Address
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Mapping
+from ipaddress import IPv4Address, ip_address
 from itertools import permutations
 
 from overweave.core.findings import Finding, error
-from overweave.overlay.addresses import addresses
+from overweave.overlay.addresses import Advertise, addresses
 from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.tunnel import INTERFACE
@@ -18,14 +19,29 @@ from overweave.remote.steps import some
 
 from .firewall_tunnel import as_it_will_run
 from .needed_ports import needs, vxlan_udp_port
-from .samples import Samples
+
+
+class Samples:
+    """A few hosts that represent all. Firewall rules treat addresses alike between the edges of their ranges,
+    so a host that is fine with these peers is fine with a thousand."""
+
+    def __init__(self, advertise: Mapping[str, Advertise]) -> None:
+        self._hosts = sorted((int(ip_address(one.address)), name) for name, one in advertise.items())
+
+    def peers(self, host: str, ranges: Iterable[tuple[int, int]]) -> set[str]:
+        """At least one other host of each part into which ``ranges`` cut the addresses."""
+        edges = {0, *(edge for first, last in ranges for edge in (first, last + 1))}
+        starts = {bisect_left(self._hosts, (edge, "")) for edge in edges}
+        # Two, because one may be the host itself.
+        return {name for at in starts for _, name in self._hosts[at : at + 2]} - {host}
+
 
 OWN_RULE = f"-A FORWARD -i {INTERFACE} -o {INTERFACE} -j ACCEPT"
 """The tunnel puts it at the top of the chain, where the engine's policy would drop the packets."""
 
 
 def relays(facts: FleetFacts) -> Iterator[Finding]:
-    """An error for each rule of a relay that certainly drops such packets."""
+    """An error for each rule that certainly drops what a relay forwards between two other hosts."""
     if not facts.fleet.tunnel or not facts.machines:
         return
     served: dict[str, list[str]] = {}

@@ -84,7 +84,6 @@ def networks_by_vni(facts: FleetFacts) -> dict[int, str]:
 
 
 def remedy(facts: FleetFacts, device: str) -> str:
-    """What to do about a device that has the VNI of a network."""
     theirs = f"give {device} another VNI or port in the program that made it"
     return f"{ours}; or {theirs}" if (ours := _vnis(facts).other_port) else theirs
 

@@ -1,12 +1,15 @@
-"""The ports that an overlay needs, between which hosts, and which program owns them. Pure."""
+"""The ports that an overlay needs, between which hosts, which program owns them, and who has them. Pure."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+from overweave.core.findings import Finding, error
 from overweave.core.frozen import frozen
 from overweave.overlay.addresses import vxlan_port
 from overweave.overlay.backend import backend_of
 from overweave.remote.facts.between.paths import Listen
-from overweave.remote.facts.between.report import Port
+from overweave.remote.facts.between.report import Port, Taken
 from overweave.remote.facts.fleet import FleetFacts
 
 ENGINE = frozenset({"dockerd", "dockerd-current", "docker"})
@@ -52,7 +55,6 @@ def needs(facts: FleetFacts) -> tuple[Need, ...]:
 
 
 def needs_by_host(facts: FleetFacts) -> dict[str, tuple[Need, ...]]:
-    """The `needs` of each host."""
     of_all = dict.fromkeys(facts.fleet.names, tuple(need for need in needs(facts) if need.everywhere))
     of_servers = backend_of(facts.fleet).checks.ports_of_servers(facts)
     return of_all | {name: (*GOSSIP, *own) for name, own in of_servers.items()}
@@ -76,3 +78,34 @@ def listens(facts: FleetFacts) -> dict[str, tuple[Listen, ...]]:
                 listeners.append(Listen(need.port, need.owners, "127.0.0.1"))
         by_host[name] = tuple(listeners)
     return by_host
+
+
+def taken_ports(facts: FleetFacts) -> list[Finding]:
+    """Needed ports that another program has."""
+    findings: dict[tuple[str, Port], Finding] = {}
+    for name, taken, need in in_use(facts):
+        if taken.process not in need.owners:
+            findings.setdefault((name, taken.port), _port_taken(name, taken, need))
+    return list(findings.values())
+
+
+def in_use(facts: FleetFacts) -> Iterator[tuple[str, Taken, Need]]:
+    """The needed ports on which something listens already, each after its host."""
+    if facts.pairs is None:
+        return
+    wanted = {need.port: need for need in needs(facts)}
+    for name, end in facts.pairs.ends.items():
+        yield from ((name, taken, wanted[taken.port]) for taken in end.taken if taken.port in wanted)
+
+
+def _port_taken(name: str, taken: Taken, need: Need) -> Finding:
+    who = f"{taken.process} (pid {taken.pid})" if taken.process else "something that has no process"
+    state = f"is taken by {who}" if taken.errno == "EADDRINUSE" else f"can't be opened ({taken.errno})"
+    return error(
+        "ports.taken",
+        f"{taken.port} at {taken.address} {state}",
+        matters=need.matters,
+        fix=f"`ss -Hlnp{taken.port.protocol[0]} sport = :{taken.port.number}` shows the program: stop it, or "
+        "let it use another port",
+        host=name,
+    )

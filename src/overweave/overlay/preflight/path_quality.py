@@ -70,7 +70,6 @@ def room_for_ipv6(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def echoes(facts: FleetFacts) -> Iterator[Finding]:
-    """Whether echo requests pass at all."""
     paths = facts.pairs.paths if facts.pairs else {}
     travels = {d: path.underlay for d, path in paths.items() if path.underlay}
     silent = [d for d, t in travels.items() if not t.arrived and not nothing_arrives(paths[d])]

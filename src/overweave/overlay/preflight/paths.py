@@ -22,7 +22,6 @@ from .needed_ports import ENGINE, GOSSIP_ISSUES, needs, vxlan_udp_port
 
 
 def measured(facts: FleetFacts) -> Iterator[Finding]:
-    """What could not be measured, and why."""
     # Other checks report a port that is taken, and a kernel that can't create a VXLAN link anywhere.
     reported = {finding.host for finding in foreign_vxlan.ports(facts)}
     reported |= {name for name, machine in facts.machines.items() if machine.kernel.links.get("vxlan")}

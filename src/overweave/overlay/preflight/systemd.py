@@ -13,7 +13,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.systemd import Service
 
-from .engine_settings import LIVE_RESTORE
+from .engine import LIVE_RESTORE
 
 OWN = "cluster-store"
 COPYING = ("vfs", "native")

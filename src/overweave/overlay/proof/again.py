@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable
 
-from overweave.core.errors import DeadlineExceeded
 from overweave.core.protocols import Clock, Progress
-from overweave.core.waiting import wait_until
+from overweave.core.waiting import holds_within
 
 from .matrix import Matrix
 
@@ -46,8 +44,7 @@ def prove_until_settled(
         last = prove()
         return not last.failed or not _all_causes_in(last, LATE | WRONG_ENTRIES)
 
-    with contextlib.suppress(DeadlineExceeded):
-        wait_until(done, what="the overlay", seconds=seconds, clock=clock)
+    holds_within(seconds, done, clock)
     return last
 
 

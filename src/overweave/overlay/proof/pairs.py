@@ -162,6 +162,5 @@ def wanted_checks(hosts: tuple[str, ...], choice: Choice) -> dict[Directed, tupl
 
 
 def left_out(wanted: Mapping[Directed, tuple[str, ...]], choice: Choice) -> dict[str, int]:
-    """How many pairs go without a chosen check, by check."""
     counts = {c: sum(c not in checks for checks in wanted.values()) for c in choice.overlay}
     return {check: count for check, count in counts.items() if count}

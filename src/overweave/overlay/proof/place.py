@@ -10,10 +10,9 @@ from ipaddress import IPv4Interface
 from overweave.core.errors import FleetError, Refused, UsageError, refuse
 from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED
-from overweave.core.parallel import each
 from overweave.core.printable import one_line
 from overweave.overlay import anchor
-from overweave.overlay.addresses import addresses, vxlan_port
+from overweave.overlay.addresses import addresses, known_addresses, vxlan_port
 from overweave.overlay.backend import backend_of
 from overweave.overlay.dead_engine import last_words
 from overweave.overlay.network import container_mtu, underlay_mtu
@@ -77,8 +76,7 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
     """The fleet's overlay as it can be proven now. Raises `Refused` if there is none, or if a container
     that the proof needs can't start."""
     fleet, backend = session.fleet, backend_of(facts.fleet)
-    advertise, refused = addresses(facts)
-    refuse(refused)
+    advertise = known_addresses(facts)
     networks = _network_by_host(facts, fleet.names, fleet.network.name)
     missing = [name for name, network in networks.items() if network is None]
     down = [name for name in missing if not facts.hosts[name].running]
@@ -161,7 +159,7 @@ def _other_addresses(session: Session, facts: FleetFacts, network: NetworkFact) 
         return by_container
 
     by_name: dict[str, str] = {}
-    for addresses_ in each(session.fleet.names, of_host, cancel=session.cancel).all().values():
+    for addresses_ in session.each(session.fleet.names, of_host).all().values():
         # Every host may show the containers of a network that all of them have.
         by_name |= {name: address for name, address in addresses_.items() if address not in by_name.values()}
     if network.internal:

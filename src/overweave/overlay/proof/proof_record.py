@@ -32,11 +32,7 @@ def fingerprint(session: Session, facts: FleetFacts) -> str:
 
 def forget_proof(session: Session) -> None:
     """Remove the record, since the network changes."""
-    write_record(session, b"")
-
-
-def write_record(session: Session, value: bytes) -> None:
-    backend_of(session.fleet).write_proof(session, value)
+    backend_of(session.fleet).write_proof(session, b"")
 
 
 def is_proven(session: Session, facts: FleetFacts) -> bool:

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from overweave.core.errors import StoreError
 from overweave.overlay.addresses import vxlan_port
+from overweave.overlay.backend import backend_of
 from overweave.overlay.doctor.lower_layers import outages
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import measure_paths
@@ -23,7 +24,7 @@ from .choice import OVERLAY_ONLY, Choice
 from .diagnose import causes, with_lower_layers
 from .matrix import UNDERLAY, Matrix
 from .place import Place, find_place
-from .proof_record import fingerprint, forget_proof, write_record
+from .proof_record import fingerprint, forget_proof
 from .repeated import merged
 
 
@@ -57,7 +58,7 @@ def prove(
     if recording and place.anchors:
         with contextlib.suppress(StoreError):
             if matrix.green and choice.whole:
-                write_record(session, fingerprint(session, facts).encode())
+                backend_of(session.fleet).write_proof(session, fingerprint(session, facts).encode())
             elif matrix.failed:
                 forget_proof(session)
     return matrix
@@ -87,7 +88,6 @@ def _prove_overlay(session: Session, place: Place, choice: Choice) -> pairs.Obse
 def _with_underlay(
     session: Session, facts: FleetFacts, place: Place, matrix: Matrix, checks: tuple[str, ...]
 ) -> tuple[Matrix, Mapping[Directed, int]]:
-    """The matrix with these checks of the underlay, and `underlay.largest`."""
     if not checks:
         return matrix, {}
     session.progress("", "testing the underlay between the hosts")

@@ -26,7 +26,7 @@ from overweave.cli.report import (
     trace_data,
 )
 from overweave.core.errors import OverweaveError, Refused
-from overweave.overlay.backend_status import Status
+from overweave.overlay.backend import Status
 from overweave.overlay.bench.figures import ONE, PLANES, REQUESTS
 from overweave.remote.steps import PutKeys, Step, WriteFile
 

@@ -11,8 +11,7 @@ from tests.golden.test_plans import deployed
 from overweave.core.command import Result, query
 from overweave.inventory import hosts_option, load
 from overweave.networks.declared.parents import Parent, Parents
-from overweave.networks.declared.plan import reconcile
-from overweave.networks.declared.removal import departing, removal
+from overweave.networks.declared.plan import departing, reconcile, removal
 from overweave.remote.facts import declared_networks
 from overweave.remote.facts.containers import ContainerFact, Endpoint
 from overweave.remote.facts.declared_networks import DeclaredState

@@ -6,7 +6,7 @@ import pytest
 
 from overweave.cli.report.trace_port import alias_lines, port_verdict, port_words
 from overweave.core.errors import UsageError
-from overweave.networks.trace.by_alias import Alias, Backend, in_order
+from overweave.networks.trace.find_container import Alias, Backend, in_order
 from overweave.networks.trace.port import Port, PortCheck, parse_port, with_sockets
 from overweave.remote.facts.containers import ContainerFact
 

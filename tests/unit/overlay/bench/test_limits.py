@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from overweave.core.ip import vxlan_overhead
-from overweave.overlay.bench.advice import advice
 from overweave.overlay.bench.figures import (
     KERNEL,
     OVERLAY,
@@ -18,6 +17,7 @@ from overweave.overlay.bench.figures import (
     Plane,
 )
 from overweave.overlay.bench.limits import FEATURES, features, limits
+from overweave.overlay.bench.settings import advice
 
 ETHTOOL = """\
 Features for eth0:

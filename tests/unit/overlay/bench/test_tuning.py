@@ -11,8 +11,7 @@ from tests.unit.cli.report.test_bench_text import pair, result
 
 from overweave.cli.report import bench_data, bench_text
 from overweave.core.command import Result, query
-from overweave.overlay.bench.advice import advice
-from overweave.overlay.bench.settings import candidates, left_alone
+from overweave.overlay.bench.settings import advice, candidates, left_alone
 from overweave.overlay.bench.trials import TURNS, Comparison, Trial, compare, trial_rounds
 from overweave.remote.facts.tuning import FILES, LinkSettings, parse_link
 

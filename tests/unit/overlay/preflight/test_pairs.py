@@ -14,7 +14,7 @@ from overweave.backends.cluster_store.preflight import ports
 from overweave.core.findings import Severity
 from overweave.core.model import SPEC_LABEL
 from overweave.overlay.preflight import checks as everything
-from overweave.overlay.preflight import firewall, path_quality, paths, taken_ports
+from overweave.overlay.preflight import firewall, needed_ports, path_quality, paths
 from overweave.remote.agent import NO_PYTHON
 from overweave.remote.facts.between.paths import HostEnd, PairFacts, Path, Pings
 from overweave.remote.facts.between.report import Port, Taken
@@ -27,7 +27,7 @@ STORE = Port("tcp", 8501)
 SPARE = Port("tcp", 8300)
 GOOD = Pings(10, 10, 1500, 0.2)
 INSIDE = Pings(10, 10, 1450, 0.3)
-MODULES = {module.__name__ for module in (taken_ports, paths, path_quality)}
+MODULES = {module.__name__ for module in (needed_ports, paths, path_quality)}
 CHECKS = [ports.of_another_store, *(check for check in everything.CHECKS if check.__module__ in MODULES)]
 
 

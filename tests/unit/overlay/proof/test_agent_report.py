@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.overlay.proof.agent_report import AgentReport
+from overweave.overlay.proof.agents import AgentReport
 from overweave.overlay.proof.matrix import Verdict
 
 

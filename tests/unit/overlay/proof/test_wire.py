@@ -10,7 +10,7 @@ from rich.console import Console
 
 from overweave.cli.report import matrix as matrix_text
 from overweave.core.declared_networks import Subnet, WantedNetwork
-from overweave.networks.declared.macvlan_checks import CHECKS, judged, targets
+from overweave.networks.declared.prove_macvlan import CHECKS, judged, targets
 from overweave.overlay.proof.matrix import Isolation, Outside, Pair, Verdict
 
 from .test_matrix import matrix

@@ -12,6 +12,7 @@ from overweave.core.files import state_folder, try_out, write_atomically
 
 from .format import LONGEST, Backup, pack, unpack
 
+HINT = "name a file from `fab store-backup`"
 SECRET = 0o600
 """The mode of the file: a snapshot of a store with access control has its tokens."""
 
@@ -23,8 +24,7 @@ def may_write(path: Path, *, replace: bool = False) -> None:
             read_backup(path)
         except UsageError as e:
             raise UsageError(
-                f"{path} exists, and is not a backup of the store",
-                hint="name another file",
+                f"{path} exists, and is not a backup of the store", hint="name another file"
             ) from e
         if not replace:
             raise UsageError(
@@ -55,13 +55,13 @@ def read_backup(path: Path) -> Backup:
         with path.open("rb") as file:
             data = file.read(LONGEST + 1)
     except OSError as e:
-        raise UsageError(f"{path}: {e.strerror}", hint="name a file from `fab store-backup`") from e
+        raise UsageError(f"{path}: {e.strerror}", hint=HINT) from e
     if len(data) > LONGEST:
-        raise UsageError(f"{path}: it is too large for a backup", hint="name a file from `fab store-backup`")
+        raise UsageError(f"{path}: it is too large for a backup", hint=HINT)
     try:
         return unpack(data)
     except UsageError as e:
-        raise UsageError(f"{path}: {e.message}", hint=e.hint or "name a file from `fab store-backup`") from e
+        raise UsageError(f"{path}: {e.message}", hint=e.hint or HINT) from e
 
 
 def keep_backup(backup: Backup, before: str = "restore") -> Path:

@@ -76,7 +76,6 @@ class About:
 
     @property
     def program(self) -> str:
-        """The kind of store with its version."""
         return f"{self.kind} {self.etcd or self.consul or 'of an unknown version'}"
 
     @property
@@ -103,7 +102,6 @@ class Backup:
 
 
 def networks_of(records: Records) -> tuple[Network, ...]:
-    """The networks in the store's records, sorted by name."""
     counts = Counter(endpoint.network for endpoint in records.endpoints)
     return tuple(
         Network(
@@ -164,7 +162,6 @@ def of_snapshot(saved: bytes, consul: str = "") -> Backup:
 
 
 def pack(backup: Backup) -> bytes:
-    """The bytes of the file."""
     description = backup.about
     fields = {
         "version": VERSION,

@@ -13,7 +13,6 @@ from overweave.core.waiting import wait_until
 from overweave.overlay import changes
 from overweave.overlay.session import Session
 from overweave.remote.apply.fleet_context import Done
-from overweave.remote.apply.run import apply
 from overweave.remote.facts.store import consul as store_facts
 from overweave.remote.facts.store import etcd as etcd_facts
 from overweave.remote.facts.store import records as store_records
@@ -84,7 +83,7 @@ def apply_after_backup(
         kept = keep(save(session))
         session.progress("", f"the backup is in {kept}")
     try:
-        return apply(plan, changes.step_context(session)), kept
+        return changes.apply_plan(session, plan), kept
     except OverweaveError as e:
         if kept is not None:
             e.also.append(f"to get back the store as it was: `fab store-restore {kept}`")

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from overweave.backends.cluster_store.connection import store_client
 from overweave.core.findings import warning
-from overweave.core.parallel import each
 from overweave.overlay.doctor.endpoints import filling
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places, doubtful
@@ -22,9 +21,7 @@ def with_records(session: Session, live: Live) -> Live:
         return live
     live = replace(live, records=store_records.parse_records(store_client(session).tree(store_records.ROOT)))
     doubts = doubtful(live)
-    inspected = each(
-        doubts, lambda name: inspect(session.hosts[name], sorted(doubts[name])), cancel=session.cancel
-    ).all()
+    inspected = session.each(doubts, lambda name: inspect(session.hosts[name], sorted(doubts[name]))).all()
     more = {name: replace(live.hosts[name], inspected=endpoints) for name, endpoints in inspected.items()}
     return replace(live, hosts={**live.hosts, **more})
 

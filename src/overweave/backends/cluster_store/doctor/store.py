@@ -56,7 +56,6 @@ def parts(live: Live, places: Places) -> list[Fault]:
 
 
 def _lacking_store_part(live: Live) -> list[str]:
-    """The hosts that should run a server or an agent of the store, and don't."""
     fleet = live.fleet
     if not fleet.store.in_etcd and live.facts.store is None:
         return []

@@ -9,8 +9,7 @@ from overweave.core.findings import Finding, error
 from overweave.core.model import Fleet
 from overweave.core.store_versions import of_tag
 from overweave.overlay.preflight.directions import some_names
-from overweave.overlay.preflight.needed_ports import Need
-from overweave.overlay.preflight.taken_ports import in_use
+from overweave.overlay.preflight.needed_ports import Need, in_use
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

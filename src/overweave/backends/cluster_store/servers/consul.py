@@ -127,7 +127,6 @@ def gate(facts: FleetFacts, hosts: Sequence[str], title: str) -> Stage:
 
 
 def gated(facts: FleetFacts, name: str, *steps: Step) -> list[Stage]:
-    """The change of one server, and its gate."""
     return [Stage(f"server {name}", steps, guarded=True), gate(facts, (name,), f"gate of {name}")]
 
 

@@ -34,12 +34,10 @@ class Server:
 
     @property
     def ip(self) -> str:
-        """Its address without the port."""
         return self.address.rpartition(":")[0]
 
     @property
     def label(self) -> str:
-        """Its name in messages."""
         return self.host or f"{self.name or '?'} ({self.ip})"
 
 

@@ -24,7 +24,6 @@ from overweave.core.errors import Refused, StoreError, refuse
 from overweave.core.findings import Finding, refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.core.parallel import each
 from overweave.overlay import images
 from overweave.overlay.roles import check_host, default_servers
 from overweave.overlay.session import Session
@@ -49,7 +48,6 @@ class AddServers:
 
     @classmethod
     def listed(cls, hosts: str) -> AddServers:
-        """From names with commas between them."""
         return cls(tuple(dict.fromkeys(name.strip() for name in hosts.split(",") if name.strip())))
 
 
@@ -92,7 +90,7 @@ def gather_servers(session: Session, at: str = "") -> tuple[FleetFacts, StoreClu
     if session.fleet.store.in_etcd:
         return facts, _gather_etcd(session, facts)
     clients = {name: consul_client(session, name) for name in _running(facts)}
-    agents = each(clients, lambda name: store_facts.agent(clients[name]), cancel=session.cancel).values
+    agents = session.each(clients, lambda name: store_facts.agent(clients[name])).values
     # Servers first: without a leader, a client agent takes long to answer.
     candidates = [at] if at else sorted(agents, key=lambda name: not agents[name].server)
     answering = [name for name in candidates if name in agents]
@@ -123,7 +121,6 @@ def _gather_etcd(session: Session, facts: FleetFacts) -> StoreCluster:
 
 
 def _running(facts: FleetFacts) -> list[str]:
-    """The hosts on which a server or an agent runs."""
     return [n for n in facts.fleet.names if (part := store_agent.find_part(facts.hosts[n])) and part.running]
 
 
@@ -153,7 +150,6 @@ def plan_change(session: Session, wanted: Fleet, request: Request) -> Planned:
 
 
 def _chosen_hosts(request: Request) -> tuple[str, ...]:
-    """The hosts that the user chose to get a server."""
     if isinstance(request, AddServers):
         return request.hosts
     return (request.by,) if isinstance(request, ReplaceServer) and request.by else ()

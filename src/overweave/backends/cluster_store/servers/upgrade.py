@@ -27,11 +27,19 @@ from overweave.remote.steps import (
 from .consul import DEPLOY_FIRST, FEWEST, FILES, gate, gated, led, marked, store_steps, topology
 from .health import StoreCluster, counted
 
+AS_SERVICE = error(
+    "upgrade.service",
+    "the store runs as a service, from the hosts' own `consul` program",
+    matters="it uses no image",
+    fix="run `fab store-backup FILE`, then `apt-get install --only-upgrade consul` on all hosts, then "
+    "`fab deploy-overlay`, which restarts one server after the other",
+)
+
 
 def findings(facts: FleetFacts, cluster: StoreCluster, image: str) -> list[Finding]:
     """Errors prevent the upgrade."""
     if not facts.fleet.store.in_engine:
-        return [_runs_as_service()]
+        return [AS_SERVICE]
     if blocked := [*topology(facts), *led(cluster)]:
         return blocked
     unwell = [*_unhealthy(cluster), *_stopped_engines(facts)]
@@ -40,16 +48,6 @@ def findings(facts: FleetFacts, cluster: StoreCluster, image: str) -> list[Findi
         *_undeployed_changes(facts, cluster),
         *_check_tag(cluster, image),
     ]
-
-
-def _runs_as_service() -> Finding:
-    return error(
-        "upgrade.service",
-        "the store runs as a service, from the hosts' own `consul` program",
-        matters="it uses no image",
-        fix="run `fab store-backup FILE`, then `apt-get install --only-upgrade consul` on all hosts, then "
-        "`fab deploy-overlay`, which restarts one server after the other",
-    )
 
 
 def plan(facts: FleetFacts, cluster: StoreCluster, image: str) -> Plan:

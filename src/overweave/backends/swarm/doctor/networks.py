@@ -9,7 +9,6 @@ from ipaddress import IPv4Network
 
 from overweave.backends.swarm.ingress import SECONDS, current, left_over
 from overweave.core.findings import error
-from overweave.core.parallel import each
 from overweave.overlay.doctor.endpoints import filling
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
@@ -31,7 +30,7 @@ def with_records(session: Session, live: Live) -> Live:
         return swarm_records.own(session.hosts[name].engine, host.engine, host.advertised)
 
     running = [name for name, live_host in live.hosts.items() if live_host.attachments is not None]
-    by_host = each(running, of_host, cancel=session.cancel).all()
+    by_host = session.each(running, of_host).all()
     endpoints = tuple(endpoint for own in by_host.values() for endpoint in own.endpoints)
     hosts = dict(live.hosts)
     for name, own in by_host.items():

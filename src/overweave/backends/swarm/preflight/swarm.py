@@ -13,8 +13,7 @@ from overweave.core.printable import one_line
 from overweave.overlay.addresses import vxlan_port
 from overweave.overlay.free_subnets import FIRST_OF_POOL, engines_pool_is_taken, free_swarm_pool
 from overweave.overlay.preflight.covered import covered_by, covered_by_pools
-from overweave.overlay.preflight.engine import how_to_leave, missing
-from overweave.overlay.preflight.engine_settings import forbidding_swarm
+from overweave.overlay.preflight.engine import forbidding_swarm, how_to_leave, missing
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts

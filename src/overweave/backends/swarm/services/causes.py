@@ -8,7 +8,6 @@ from ipaddress import ip_address
 
 from overweave.core.findings import Severity
 from overweave.core.frozen import frozen
-from overweave.core.parallel import each
 from overweave.overlay.addresses import addresses
 from overweave.overlay.preflight import firewall
 from overweave.overlay.session import Session
@@ -55,8 +54,7 @@ def no_ipvs(hosts: Iterable[str]) -> str:
 
 
 def without_ipvs(session: Session) -> tuple[str, ...]:
-    """Hosts whose kernel has no IPVS."""
-    has = each(session.hosts, lambda n: ask_all(session.hosts[n], HAS_IPVS)[HAS_IPVS], cancel=session.cancel)
+    has = session.each(session.hosts, lambda n: ask_all(session.hosts[n], HAS_IPVS)[HAS_IPVS])
     return tuple(name for name in session.hosts if has.values.get(name) is False)
 
 
@@ -69,10 +67,8 @@ def firewalls(
     """
     ports = {host: [p for p in its if p.target or host not in no_mesh] for host, its in ports.items()}
     chosen, _ = addresses(site.facts)
-    machines = each(
-        chosen,
-        lambda name: gather_machine(session.hosts[name], site.facts.hosts[name], clock=session.clock),
-        cancel=session.cancel,
+    machines = session.each(
+        chosen, lambda name: gather_machine(session.hosts[name], site.facts.hosts[name], clock=session.clock)
     ).values
     facts = replace(site.facts, machines=machines)
     below = (*firewall.tunnel_port(facts), *firewall.rules(facts))

@@ -10,11 +10,9 @@ import contextlib
 from collections.abc import Collection, Iterator, Mapping
 from secrets import token_hex
 
-from overweave.core.errors import DeadlineExceeded
 from overweave.core.model import PROBE_LABEL
-from overweave.core.parallel import each
 from overweave.core.protocols import unless_gone
-from overweave.core.waiting import wait_until
+from overweave.core.waiting import holds_within
 from overweave.overlay.session import Session
 from overweave.overlay.syn_probes import Netns
 from overweave.remote.facts import containers
@@ -55,7 +53,7 @@ def _existing(session: Session, site: Site, network_id: str, network: str) -> di
                 return spot
         return "; ".join(site.closed.get(host, ()))
 
-    return each(session.fleet.names, find_spot, cancel=session.cancel).all()
+    return session.each(session.fleet.names, find_spot).all()
 
 
 def _spot(session: Session, host: str, container: str, network_id: str) -> Netns | None:
@@ -90,6 +88,5 @@ def _started(
             "`fab deploy-overlay` brings, and the network needs two free addresses"
         )
 
-    with contextlib.suppress(DeadlineExceeded):
-        wait_until(settled, what="clients run", seconds=temporary.RUNNING_SECONDS, clock=session.clock)
-    return each(hosts, place, cancel=session.cancel).all()
+    holds_within(temporary.RUNNING_SECONDS, settled, session.clock)
+    return session.each(hosts, place).all()

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from overweave.core.errors import Refused, UsageError
+from overweave.core.grouping import grouped
 from overweave.core.printable import one_line
 from overweave.core.protocols import unless_gone
 from overweave.overlay.gather import gather_facts
@@ -24,8 +25,7 @@ from . import causes, clients, large, paths
 from .causes import Published
 from .clients import Clients
 from .large import Page
-from .matrix import LARGE, NEEDS_IPVS
-from .results import ExistingProof, PathResult, Proven
+from .matrix import LARGE, NEEDS_IPVS, ExistingProof, PathResult, Proven
 from .site import Site, site_of
 
 TURNS = (2, 12)
@@ -50,9 +50,7 @@ def prove(session: Session, names: Sequence[str], page: Page | None = None) -> E
             hint=f"`docker service ls` on {site.manager} shows the ports",
         )
     # Services with the same networks share their clients, which end after some minutes.
-    groups: dict[frozenset[tuple[str, str]], list[str]] = {}
-    for id_, service in chosen.items():
-        groups.setdefault(frozenset(service.networks.items() if service.running else ()), []).append(id_)
+    groups = grouped((frozenset(s.networks.items() if s.running else ()), id_) for id_, s in chosen.items())
     proven = {}
     for networks, ids in groups.items():
         with clients.on_networks(session, site, dict(networks)) as places:
@@ -64,7 +62,6 @@ def prove(session: Session, names: Sequence[str], page: Page | None = None) -> E
 
 
 def choose(names: Sequence[str], ids: Mapping[str, str]) -> list[str]:
-    """The ids of the named services, or of all."""
     if not ids:
         raise Refused("the swarm has no services", hint="`fab prove-services` alone starts two of its own")
     for name in names:
@@ -159,7 +156,6 @@ def _explained(session: Session, site: Site, proof: ExistingProof) -> ExistingPr
 
 
 def _published(service: Service, path: PathResult, node: str) -> Iterator[Published]:
-    """The ports of a node that belong to a path."""
     on_overlay = service.networks or any(port.mesh for port in service.ports)
     for port in (port for port in service.ports if paths.port_label(port) == path.at):
         if port.mesh:

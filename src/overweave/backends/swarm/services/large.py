@@ -9,7 +9,6 @@ from collections.abc import Sequence
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, UsageError
 from overweave.core.frozen import frozen
 from overweave.core.ip import with_port
-from overweave.core.parallel import each
 from overweave.core.printable import one_line
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.session import Session
@@ -63,7 +62,7 @@ def fetch_all(
                 return worst({at: site.through_mesh(verdict)})
         return Verdict(True, f"{verdict.detail} through {at}, {times} times")
 
-    return each(hosts, fetch, cancel=session.cancel).all()
+    return session.each(hosts, fetch).all()
 
 
 def _fetch(session: Session, host: str, address: str, page: Page) -> Verdict:

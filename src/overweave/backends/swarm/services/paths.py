@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from overweave.core.frozen import frozen
+from overweave.core.grouping import grouped
 from overweave.overlay.proof.matrix import Verdict, neighbours
 from overweave.overlay.service_tasks import Placed
 from overweave.overlay.syn_probes import Netns, Request, Response, Responses, SynProbe, Target
@@ -13,8 +14,7 @@ from overweave.remote.facts.swarm.services import Port, Task
 
 from .clients import Clients
 from .large import next_of
-from .matrix import HOST_PORT, MESH_PORT, VIRTUAL
-from .results import EACH_TASK, NAME, TASKS_NAME, PathResult
+from .matrix import EACH_TASK, HOST_PORT, MESH_PORT, NAME, TASKS_NAME, VIRTUAL, PathResult
 from .site import Site
 
 
@@ -120,15 +120,13 @@ def published_by(task: Task, port: Port) -> Port | None:
 
 def wanted(paths: Sequence[Planned], times: int) -> dict[Netns, Request]:
     """``times``: how many SYN probes go to a balancer that must reach all tasks."""
-    by_spot: dict[Netns, list[Attempt]] = {}
-    for attempt in (its for path in paths for its in path.attempts.values() if isinstance(its, Attempt)):
-        by_spot.setdefault(attempt.spot, []).append(attempt)
+    tried = (its for path in paths for its in path.attempts.values() if isinstance(its, Attempt))
     return {
         spot: Request(
             tuple(its.name for its in attempts if its.name),
             {to.target: times if to.every else 1 for its in attempts for to in its.destinations},
         )
-        for spot, attempts in by_spot.items()
+        for spot, attempts in grouped((its.spot, its) for its in tried).items()
     }
 
 

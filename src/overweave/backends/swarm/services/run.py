@@ -3,14 +3,13 @@ them."""
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Mapping
 from dataclasses import replace
 
 from overweave.backends.swarm import ingress
-from overweave.core.errors import DeadlineExceeded, Refused, refuse
+from overweave.core.errors import Refused, refuse
 from overweave.core.findings import refusals
-from overweave.core.waiting import wait_until
+from overweave.core.waiting import holds_within
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof import place
 from overweave.overlay.proof.matrix import Verdict
@@ -61,8 +60,7 @@ def _gather_without_former_ingress(session: Session) -> FleetFacts:
         latest[:] = [gather_facts(session)]
         return not ingress.left_over(latest[0])
 
-    with contextlib.suppress(DeadlineExceeded):
-        wait_until(followed, what="", seconds=ingress.SECONDS, clock=session.clock, interval=1)
+    holds_within(ingress.SECONDS, followed, session.clock, interval=1)
     refuse(refusals(ingress.left_over(latest[0])))
     return latest[0]
 

@@ -7,10 +7,10 @@ from collections.abc import Collection, Mapping
 from overweave.backends.swarm.endpoints import routers
 from overweave.backends.swarm.managers import manager_of
 from overweave.backends.swarm.preflight import swarm_nodes
-from overweave.core.errors import Refused, refuse
+from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6
-from overweave.overlay.addresses import addresses
+from overweave.overlay.addresses import known_addresses
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.syn_verdicts import NotChecked, is_red
 from overweave.remote.facts.fleet import FleetFacts
@@ -52,8 +52,7 @@ def site_of(facts: FleetFacts) -> Site:
             hint="run `fab backends` to see whether their engines can form one",
         )
     manager, _ = manager_of(facts)
-    chosen, refused = addresses(facts)
-    refuse(refused)
+    chosen = known_addresses(facts)
     nodes, closed = {}, {}
     for name in facts.fleet.names:
         node = facts.node(name)
