@@ -86,7 +86,7 @@ def test_a_port_is_dropped_for_everybody(pair, host):
     assert not connects(pair[1], host.address, 22)
     assert not connects(host, pair[1].address, 22)
     assert pinged(pair[1], host.address)[0] == 20
-    faults.undrop(host, "tcp", 22)
+    faults.clear(host)
     assert connects(pair[1], host.address, 22)
     assert rules(host) == before
 
@@ -98,8 +98,6 @@ def test_a_port_is_dropped_for_one_peer(pair, host):
     assert not connects(pair[1], host.address, 22)
     assert not connects(host, pair[1].address, 22)
     assert connects(pair[2], host.address, 22)
-    faults.undrop(host, "tcp", 22, pair[1].address)
-    assert connects(pair[1], host.address, 22)
     assert "--dport 4789 -j DROP" in rules(host)
     faults.clear(host)
     assert rules(host) == before

@@ -15,7 +15,7 @@ from overweave.overlay.backend import backend_of
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.place import refuse_without_network
 from overweave.overlay.rotate_certificates import deploy_new_ca
-from overweave.overlay.tunnel.keys import replace_keys
+from overweave.overlay.tunnel.phases import replace_keys
 from overweave.remote.apply.run import apply
 from overweave.remote.steps import Plan
 

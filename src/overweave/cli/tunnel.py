@@ -10,7 +10,7 @@ from overweave.hosts.leave_tunnel import describe_new_addresses, known_inside, m
 from overweave.hosts.leave_tunnel import leave_tunnel as move_out
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.place import refuse_without_network
-from overweave.overlay.tunnel.keys import replace_keys
+from overweave.overlay.tunnel.phases import replace_keys
 
 from . import fleet
 from .executor import FleetContext, Section, cluster_task

@@ -1,4 +1,4 @@
-"""Ways to break a host, each with an undo. `clear` undoes all faults of a running host.
+"""Ways to break a host, which can be undone. `clear` undoes all faults of a running host.
 
 A power cycle ends them, too, because it sets up the host's network again.
 """
@@ -61,15 +61,10 @@ def drop(host: LabHost, protocol: str, port: int, peer: str | None = None) -> No
 
     Raises `UsageError` for another protocol or an impossible port. A second identical drop changes nothing.
     """
-    _add(host, _rules(protocol, port, peer))
-
-
-def undrop(host: LabHost, protocol: str, port: int, peer: str | None = None) -> None:
-    """Undo the `drop` with the same arguments; no error if there was none."""
-    for rule in _rules(protocol, port, peer):
-        host.run(("iptables", "-w", "-D", CHAIN, *rule))
-    if "-A" not in host.run(("iptables", "-w", "-S", CHAIN)).stdout:
-        _undrop_all(host)
+    if protocol not in ("tcp", "udp") or not 1 <= port <= 65535:
+        raise UsageError(f"{protocol} {port} is not a port", hint="write it like this: udp 4789")
+    to_port = ("-p", protocol, "--dport", str(port), "-j", "DROP")
+    _add(host, [to_port] if peer is None else [("-s", peer, *to_port), ("-d", peer, *to_port)])
 
 
 def cut(host: LabHost, *peers: str) -> None:
@@ -124,7 +119,10 @@ def undo_mtu(host: LabHost) -> None:
 
 def clear(host: LabHost) -> None:
     """Undo every `drop`, `cut`, `netem` and `mtu` of a running host."""
-    _undrop_all(host)
+    for hook in ("INPUT", "OUTPUT"):
+        host.run(("iptables", "-w", "-D", hook, "-j", CHAIN))
+    host.run(("iptables", "-w", "-F", CHAIN))
+    host.run(("iptables", "-w", "-X", CHAIN))
     undo_netem(host)
     undo_mtu(host)
 
@@ -136,13 +134,6 @@ def _inside(host: LabHost, *words: str) -> str:
     return result.stdout
 
 
-def _rules(protocol: str, port: int, peer: str | None) -> list[tuple[str, ...]]:
-    if protocol not in ("tcp", "udp") or not 1 <= port <= 65535:
-        raise UsageError(f"{protocol} {port} is not a port", hint="write it like this: udp 4789")
-    to_port = ("-p", protocol, "--dport", str(port), "-j", "DROP")
-    return [to_port] if peer is None else [("-s", peer, *to_port), ("-d", peer, *to_port)]
-
-
 def _add(host: LabHost, rules: Iterable[tuple[str, ...]]) -> None:
     if not host.run(("iptables", "-w", "-n", "-L", CHAIN)).ok:
         _inside(host, "iptables", "-w", "-N", CHAIN)
@@ -152,13 +143,6 @@ def _add(host: LabHost, rules: Iterable[tuple[str, ...]]) -> None:
     for rule in rules:
         if not host.run(("iptables", "-w", "-C", CHAIN, *rule)).ok:
             _inside(host, "iptables", "-w", "-A", CHAIN, *rule)
-
-
-def _undrop_all(host: LabHost) -> None:
-    for hook in ("INPUT", "OUTPUT"):
-        host.run(("iptables", "-w", "-D", hook, "-j", CHAIN))
-    host.run(("iptables", "-w", "-F", CHAIN))
-    host.run(("iptables", "-w", "-X", CHAIN))
 
 
 def _slow_down(host: LabHost, loss_percent: float, delay_ms: float) -> None:

@@ -27,7 +27,7 @@ from .images import missing_archives
 from .layers import folded
 from .plan import plan_deployment
 from .session import Session
-from .tunnel.relays import relays_of
+from .tunnel.connections import relays_of
 
 
 @frozen

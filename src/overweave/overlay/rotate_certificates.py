@@ -11,7 +11,7 @@ from . import changes
 from .deploy import deploy
 from .proof.matrix import Matrix
 from .session import Session
-from .tunnel.keys import replace_keys
+from .tunnel.phases import replace_keys
 
 
 def deploy_new_ca(

@@ -29,8 +29,7 @@ from overweave.remote.apply.run import apply
 from overweave.remote.facts.before import PATH as RECORD_PATH
 from overweave.remote.facts.before import Before
 from overweave.remote.facts.store.address_mask import parse_mask, value_of, with_taken
-from overweave.remote.gossip.events import Left
-from overweave.remote.gossip.exchange import PORT, view
+from overweave.remote.gossip.exchange import PORT, Left, view
 from overweave.remote.steps import (
     AnnounceLeft,
     AwaitLeader,

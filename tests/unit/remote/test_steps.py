@@ -14,7 +14,7 @@ from overweave.remote.facts.before import Before
 from overweave.remote.facts.credentials import Credentials
 from overweave.remote.facts.tunnel import CONFIG
 from overweave.remote.facts.tunnel_files import Settings
-from overweave.remote.gossip.events import Left
+from overweave.remote.gossip.exchange import Left
 from overweave.remote.steps import (
     AddMember,
     AnnounceLeft,

@@ -28,7 +28,7 @@ from overweave.remote.facts.namespaces import belongs
 from overweave.remote.facts.parsing import ipv4
 from overweave.remote.facts.store.consul import ConsulMember, Peer
 from overweave.remote.facts.store.records import NODES, Endpoint
-from overweave.remote.gossip.events import Left
+from overweave.remote.gossip.exchange import Left
 from overweave.remote.steps import (
     AnnounceLeft,
     ForgetAgent,

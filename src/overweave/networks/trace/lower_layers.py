@@ -11,8 +11,8 @@ from overweave.overlay.doctor.lower_layers import HANGS, dead_paths, outages
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.layers import cause_of
 from overweave.overlay.session import Session
+from overweave.overlay.tunnel.connections import relays_of
 from overweave.overlay.tunnel.interface import resolve_tunnel
-from overweave.overlay.tunnel.relays import relays_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import gather_host
 

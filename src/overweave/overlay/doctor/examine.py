@@ -15,7 +15,7 @@ from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import gather_machines
 from overweave.overlay.layers import NO_RELAYS, Relays, loses_peers
 from overweave.overlay.session import Session
-from overweave.overlay.tunnel.relays import relays_of
+from overweave.overlay.tunnel.connections import relays_of
 from overweave.remote.facts import live
 from overweave.remote.facts.live import Live
 

@@ -18,8 +18,8 @@ from overweave.overlay.layers import breaks, cause_of, folded
 from overweave.overlay.preflight import paths, routes
 from overweave.overlay.preflight.path_quality import wanted_mtu
 from overweave.overlay.session import Session
+from overweave.overlay.tunnel.connections import relays_of
 from overweave.overlay.tunnel.move import unrouted
-from overweave.overlay.tunnel.relays import relays_of
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import gather_host

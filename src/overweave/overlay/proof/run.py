@@ -13,8 +13,8 @@ from overweave.overlay.doctor.lower_layers import outages
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import measure_paths
 from overweave.overlay.session import Session
+from overweave.overlay.tunnel.connections import relays_of
 from overweave.overlay.tunnel.move import unrouted
-from overweave.overlay.tunnel.relays import relays_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.gossip.islands import unseen
 

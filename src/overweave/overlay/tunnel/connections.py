@@ -15,6 +15,7 @@ from overweave.core.model import Fleet
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import addresses as advertise_addresses
 from overweave.overlay.addresses import underlay_addresses
+from overweave.overlay.layers import Relays
 from overweave.remote.facts.fleet import FleetFacts, Survey
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.parsing import ipv4
@@ -268,3 +269,16 @@ def is_stale(facts: FleetFacts) -> bool:
             ):
                 return True
     return False
+
+
+def relays_of(facts: FleetFacts) -> Relays:
+    """Which host forwards the tunnel's packets between two others, as their peers.conf say."""
+    tunnels = {name: host.tunnel for name, host in facts.hosts.items()}
+    names = {str(tunnel.settings.address.ip): name for name, tunnel in tunnels.items() if tunnel.settings}
+    return {
+        frozenset((name, names[address])): names[entry.allowed[0]]
+        for name, tunnel in tunnels.items()
+        for entry in tunnel.entries
+        for address in entry.allowed[1:]
+        if address in names and entry.allowed[0] in names
+    }

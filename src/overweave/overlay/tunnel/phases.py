@@ -1,4 +1,4 @@
-"""The phases that put an encrypted tunnel between the hosts, and take it away. Pure."""
+"""The phases that put an encrypted tunnel between the hosts, replace its keys, and remove it. Pure."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import cached_property
 from ipaddress import IPv4Interface
 
-from overweave.core.errors import Refused
+from overweave.core.errors import Refused, refuse
 from overweave.core.frozen import frozen
 from overweave.core.render import render, script
 from overweave.overlay.addresses import Advertise, addresses
@@ -32,15 +32,17 @@ from overweave.remote.steps import (
     InstallTunnel,
     LeaveSwarm,
     Plan,
+    ProvePairs,
     RemovePackages,
     RemoveTunnel,
+    ReplaceTunnelKeys,
     RestartEngine,
     Stage,
     Step,
     make_plan,
 )
 
-from .connections import Connections, as_reached_before, connections, unnamed_peers
+from .connections import Connections, as_reached_before, connections, refuse_part, unnamed_peers
 from .interface import in_user_space, is_up, tunnel_interfaces, tunnels_of
 
 WHY = "the whole overlay goes through it"
@@ -230,3 +232,24 @@ def remove(facts: FleetFacts, names: Collection[str]) -> Plan:
         if tunnel.packages:
             steps.append(RemovePackages(name, "the tunnel needed it", tunnel.tools.manager, tunnel.packages))
     return make_plan(Stage("tunnels", tuple(steps)))
+
+
+def replace_keys(facts: FleetFacts) -> Plan:
+    """The plan that gives all hosts new keys; empty if no host has a tunnel. Raises `Refused` unless all its
+    hosts were named, and answer each other: whoever misses a new key is cut off."""
+    tunnels = tunnels_of(facts)
+    if not any(tunnel.settings for tunnel in tunnels.values()):
+        return Plan()
+    refuse_part(facts)
+    refuse(
+        [
+            Refused("its tunnel does not reach all of its peers", host=name, hint="`fab doctor` says why")
+            for name, tunnel in tunnels.items()
+            if not is_up(facts.hosts[name]) or tunnel.answering < len(tunnel.entries)
+        ]
+    )
+    keys, peers = {n: t.key for n, t in tunnels.items()}, {n: t.peers for n, t in tunnels.items()}
+    return make_plan(
+        Stage("keys", (ReplaceTunnelKeys("", "it was asked for", keys, peers),), guarded=True),
+        Stage("proof", (ProvePairs("", "if one is red, all hosts get their keys back", facts.fleet.names),)),
+    )

@@ -1,17 +1,23 @@
-"""Exchanges members with an engine in one push/pull, over a stream to its gossip port."""
+"""Exchanges members and events with an engine, over a stream to its gossip port."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
+from dataclasses import replace
 from ipaddress import IPv4Address
 
 from overweave.agent.memberlist import PORT as PORT
 from overweave.agent.memberlist import SECONDS, Member, push_pull
+from overweave.agent.serf import Endpoint, event, event_time
 from overweave.core.errors import ConnectionProblem, GossipError, NoWayToPorts
 from overweave.core.protocols import Reader, Stream
 
 from .islands import View
+
+Left = Endpoint
+ON_DEMAND = "dummy"
+"""The endpoint id that an engine stores if it asked for the endpoint itself, at the first packet to it."""
 
 
 @contextmanager
@@ -43,3 +49,25 @@ def view(reader: Reader, address: str) -> View | None:
     except (ConnectionProblem, GossipError):
         return None
     return View(IPv4Address(address), members)
+
+
+def announce_left(connect: Callable[[], Stream], gone: Iterable[Left]) -> None:
+    """Send one engine the serf event that containers have left. It passes that on to all others.
+
+    An engine whose host died sends none, so the others still list its containers. When another container gets
+    one of these addresses behind the same VTEP, they believe that its FDB entry exists, and write none
+    (measured on 20.10.5: `Neighbor entry already present`).
+
+    Raises `GossipError` if the engine does not answer, and the errors of ``connect``.
+    """
+    with gossiping(connect()) as stream:
+        time = event_time(push_pull(stream))
+    for left in gone:
+        for endpoint in (left.endpoint, ON_DEMAND):
+            # An engine skips events whose VTEP is spelled like its own, and may have entries that lead there.
+            entry = replace(left, vtep=f"::ffff:{left.vtep}", endpoint=endpoint)
+            with gossiping(connect()) as stream:
+                stream.settimeout(SECONDS)
+                stream.sendall(event("leave", entry, time, tcp=True))
+                # The engine closes when it has read all of it.
+                stream.recv(1)

@@ -6,8 +6,7 @@ from collections.abc import Mapping
 from dataclasses import field
 
 from overweave.core.frozen import frozen
-from overweave.remote.gossip.events import Left, announce_left
-from overweave.remote.gossip.exchange import PORT
+from overweave.remote.gossip.exchange import PORT, Left, announce_left
 
 from .base import BaseStep, Removal, some
 from .context import StepContext

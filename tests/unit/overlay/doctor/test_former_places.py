@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from overweave.overlay.doctor.plan import plan_repair
-from overweave.remote.gossip.events import Left
+from overweave.remote.gossip.exchange import Left
 from overweave.remote.steps import AnnounceLeft, RepairFdb
 
 from .overlay import NETWORK, Overlay, address, forwarding, mac, neighbour, vtep

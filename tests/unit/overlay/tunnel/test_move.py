@@ -14,9 +14,8 @@ from overweave.core.findings import Severity
 from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.overlay.plan import plan_deployment
 from overweave.overlay.preflight.tunnel_move import split_packets
-from overweave.overlay.tunnel.keys import replace_keys
 from overweave.overlay.tunnel.move import move_out
-from overweave.overlay.tunnel.phases import remove
+from overweave.overlay.tunnel.phases import remove, replace_keys
 from overweave.remote.facts.between.path_mtu import Bottleneck
 from overweave.remote.facts.fleet import Survey
 from overweave.remote.steps import PassGate, RouteOverlay

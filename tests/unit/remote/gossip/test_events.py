@@ -7,7 +7,7 @@ import pytest
 from tests.unit.agent.test_memberlist import CAPTURED, compressed, pack, push_pull
 
 from overweave.core.errors import GossipError
-from overweave.remote.gossip.events import ON_DEMAND, Left, announce_left
+from overweave.remote.gossip.exchange import ON_DEMAND, Left, announce_left
 
 from .test_exchange import Scripted
 

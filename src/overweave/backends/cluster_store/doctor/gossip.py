@@ -14,8 +14,7 @@ from overweave.remote.facts.live import Live
 from overweave.remote.facts.namespaces import newest
 from overweave.remote.facts.peer_table import parse_peer_table
 from overweave.remote.facts.store.records import Network
-from overweave.remote.gossip.events import Left
-from overweave.remote.gossip.exchange import PORT
+from overweave.remote.gossip.exchange import PORT, Left
 from overweave.remote.gossip.islands import islands, unseen
 from overweave.remote.steps import AnnounceLeft, JoinGossip, Step
 
