@@ -28,7 +28,6 @@ COMPOSED = {"FleetError", "Interrupted"}
 CAUGHT = {
     # cli/store.py and backup/on_hosts.py say which file, and what to name instead.
     "backends/cluster_store/backup/format.py": 2,
-    "remote/facts/store/etcd_keys.py": 1,
     "remote/facts/store/snapshot.py": 2,
     # A host that can't take part is a value: its message alone is told in the report.
     "remote/facts/between/measure.py": 1,

@@ -213,7 +213,7 @@ class Backend(ABC):
 
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> Plan | None:
         """The plan that replaces the CA and all certificates; None if the session's next deployment does."""
-        raise Refused(f"this {self.noun} has no certificates to replace")
+        raise Refused(f"this {self.noun} has no certificates to replace", hint="there is nothing to do")
 
     def store(self, session: Session, at: str = "") -> KeyValue | None:
         """The key-value store that its steps write to, reached through the host ``at``, or through any."""
