@@ -16,7 +16,7 @@ from itertools import permutations
 
 from overweave.agent.memberlist import Member
 from overweave.backends import choice as backend
-from overweave.backends.cluster_store import agent as store_agent
+from overweave.backends.cluster_store import store_agent
 from overweave.core.command import Secret
 from overweave.core.model import ANCHOR_LABEL, AUTO, ETCD, MTU_OPTION
 from overweave.inventory import load
@@ -32,7 +32,7 @@ from overweave.remote.facts.before import PATH as RECORD_PATH
 from overweave.remote.facts.before import Before
 from overweave.remote.facts.boot_unit import BootUnit
 from overweave.remote.facts.credentials import (
-    AUTHORITY,
+    CA_FILE,
     ENVIRONMENT,
     Credentials,
     HostCredentials,
@@ -447,7 +447,7 @@ class Site:
 
     def issuer(self):
         texts = {n: b.secret_files.get(consul.TLS) for n, b in self.boxes.items()}
-        known = [its.reveal() for b in self.boxes.values() if (its := b.secret_files.get(AUTHORITY))]
+        known = [its.reveal() for b in self.boxes.values() if (its := b.secret_files.get(CA_FILE))]
         return Issuer(
             self.taking_over or certificates.resolve_ca(known, self.told, AUTHORITY_OF_ALL),
             {n: certificates.parse_certificate(its.reveal()) for n, its in texts.items() if its},

@@ -13,7 +13,7 @@ from overweave.core.model import SPEC_LABEL
 from overweave.lab.waiting import wait_for
 from overweave.remote import certificates
 from overweave.remote.facts.boot_unit import GOSSIP
-from overweave.remote.facts.credentials import AUTHORITY, ENVIRONMENT, OPERATOR
+from overweave.remote.facts.credentials import CA_FILE, ENVIRONMENT, OPERATOR
 from overweave.remote.facts.docker_unit import DROP_IN
 from overweave.remote.stores.consul import SECRETS, TLS
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.lab
 
 HOSTS = ("host1", "host2", "host3")
 LISTED = "/v1/kv/docker/?keys"
-KNOWN = f"{SECRETS} {ENVIRONMENT} {OPERATOR} {TLS} {AUTHORITY}"
+KNOWN = f"{SECRETS} {ENVIRONMENT} {OPERATOR} {TLS} {CA_FILE}"
 OF_ENGINES = f"{ENVIRONMENT} {TLS}"
 SEARCH = rf"""
 umask 077

@@ -85,7 +85,7 @@ def open_session(
                 progress=progress,
                 accept_new_host_keys=accept_new_host_keys,
                 record=record,
-                goes_on=skip_unreachable,
+                skip_unreachable=skip_unreachable,
             )
         )
         stack.enter_context(named_at_the_end(opened.unstarted, progress))

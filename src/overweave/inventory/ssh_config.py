@@ -22,7 +22,7 @@ from .decode import decode_text
 HOSTS_LIMIT = 1000
 """The most hosts: ssh reads the whole file for each of them, which takes some milliseconds."""
 BEGIN = re.compile(r"^[ \t]*(?:Host|Match|Include)[ \t=]+[^\s:=]", re.IGNORECASE | re.MULTILINE)
-LINE = re.compile(r"[ \t]*(Host|Include)(?:[ \t]*=[ \t]*|[ \t]+)(.+)", re.IGNORECASE)
+HOST_OR_INCLUDE = re.compile(r"[ \t]*(Host|Include)(?:[ \t]*=[ \t]*|[ \t]+)(.+)", re.IGNORECASE)
 DEEPEST = 16
 """How deep files may include each other, as in ssh."""
 
@@ -52,7 +52,7 @@ def hosts_of(text: str) -> dict[str, dict[str, Any]]:
 
 def _host_lines(text: str, depth: int) -> Iterator[list[str]]:
     for line in text.splitlines():
-        if not (match := LINE.match(line)):
+        if not (match := HOST_OR_INCLUDE.match(line)):
             continue
         try:
             words = shlex.split(match[2], comments=True)

@@ -180,7 +180,7 @@ def _pools(host: HostFacts) -> list[tuple[IPv4Network, int]]:
     arguments = host.unit.arguments if isinstance(host.unit, Unit) else ()
     # Both ``--flag value`` and ``--flag=value``.
     flags = re.findall(r"(?:^| )--default-address-pool[= ](\S+)", " ".join(arguments))
-    given: list[object] = [dict(re.findall(r"(\w+)=([^,]*)", flag)) for flag in flags]
+    given: list[object] = [dict(word.partition("=")[::2] for word in flag.split(",")) for flag in flags]
     in_file = host.daemon_json.settings.get("default-address-pools")
     given += in_file if isinstance(in_file, list) else []
     return [pool for one in given if isinstance(one, dict) and (pool := _parse_pool(one))] or list(POOLS)

@@ -159,10 +159,10 @@ def connect(
     progress: Progress = lambda host, what: None,
     accept_new_host_keys: bool = False,
     record: Recorder = unrecorded,
-    goes_on: bool = False,
+    skip_unreachable: bool = False,
 ) -> Iterator[Session]:
     """Connect to all hosts at once. Raises `FleetError` with the reason for each host that can't be reached.
-    A run that ``goes_on`` leaves these out, if others can be reached."""
+    ``skip_unreachable`` leaves these out, if others can be reached."""
     cancel = Cancel(lambda what: progress("", what))
     ssh_hosts: dict[str, SshHost] = {}
     jump_hosts = JumpHosts()
@@ -195,9 +195,9 @@ def connect(
             progress,
             FleetLock(clock),
             record=record,
-            not_asked=NotAsked(fleet.names) if goes_on else None,
+            not_asked=NotAsked(fleet.names) if skip_unreachable else None,
         )
-        if goes_on:
+        if skip_unreachable:
             session.leave_out(unreached(outcome))
         else:
             all_needed(outcome)

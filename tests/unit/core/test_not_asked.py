@@ -26,9 +26,9 @@ from overweave.overlay.status import summarize
 GONE = ConnectionProblem("no answer", hint="is the host up?", host="host2")
 
 
-def session(count=3, *, goes_on=True):
+def session(count=3, *, skip_unreachable=True):
     found = Fleet(count, backend="swarm", store={}).begin(managers=count).session()
-    return replace(found, not_asked=NotAsked(found.fleet.names) if goes_on else None)
+    return replace(found, not_asked=NotAsked(found.fleet.names) if skip_unreachable else None)
 
 
 def dies(its, name, after=0):
@@ -60,7 +60,7 @@ def test_a_host_that_dies_in_the_middle_is_left_out_and_named(after):
 
 
 def test_a_run_that_needs_all_hosts_ends_there():
-    its = session(goes_on=False)
+    its = session(skip_unreachable=False)
     dies(its, "host2")
     with pytest.raises(ConnectionProblem, match=r"^host2: no answer"):
         its.read_only(lambda: gather_facts(its))
@@ -134,7 +134,7 @@ def test_an_engine_that_hangs_is_left_out_and_stops_a_change():
     its = session()
     hang(its, "host2")
     assert tuple(its.read_only(lambda: gather_facts(its)).hosts) == ("host1", "host3")
-    its = session(goes_on=False)
+    its = session(skip_unreachable=False)
     hang(its, "host2")
     with pytest.raises(EngineSilent, match=r"^host2: it hangs\n  -> it may be waiting for the swarm"):
         gather_facts(its)

@@ -24,7 +24,7 @@ from overweave.remote.steps import (
 )
 from overweave.remote.stores import consul, etcd
 
-from . import agent as store_agent
+from . import store_agent
 
 
 def run(fleet: Fleet, host: HostFacts, config: str, *, anew: bool) -> list[Step]:

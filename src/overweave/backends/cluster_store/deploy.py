@@ -36,8 +36,7 @@ from overweave.remote.steps import (
     make_plan,
 )
 
-from . import agent as store_agent
-from . import agent_steps, batches
+from . import agent_steps, batches, store_agent
 from . import host as cluster_host
 from .host_steps import HostSteps, Situation, host_steps
 

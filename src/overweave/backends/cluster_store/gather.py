@@ -17,7 +17,7 @@ from overweave.overlay.gather import ask_until, gather_facts
 from overweave.overlay.session import Session
 from overweave.remote import certificates
 from overweave.remote.certificates import Issuer
-from overweave.remote.facts.credentials import AUTHORITY, resolve_credentials
+from overweave.remote.facts.credentials import CA_FILE, resolve_credentials
 from overweave.remote.facts.fleet import FleetFacts, StoreFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.store import etcd as etcd_facts
@@ -29,8 +29,7 @@ from overweave.remote.facts.store.remembered import Remembered
 from overweave.remote.gossip.exchange import view
 from overweave.remote.stores import consul
 
-from . import agent as store_agent
-from . import placement
+from . import placement, store_agent
 from .connection import consul_client, refuse_without_consul, store_client
 from .lost_records import unrecorded_on
 
@@ -86,7 +85,7 @@ def _issuer(before: FleetFacts, hosts: Mapping[str, HostFacts]) -> Issuer:
     last, now = before.issuer, certificates.now()
     texts = {name: host.credentials.text(consul.TLS) for name, host in hosts.items()}
     authority = before.next_ca or certificates.resolve_ca(
-        (host.credentials.text(AUTHORITY) for host in hosts.values()), now, last.authority if last else None
+        (host.credentials.text(CA_FILE) for host in hosts.values()), now, last.authority if last else None
     )
     return Issuer(
         authority,

@@ -15,7 +15,7 @@ from overweave.overlay.planner import record_first_state
 from overweave.overlay.restarts import restart
 from overweave.remote.certificates import Wanted, fingerprint
 from overweave.remote.facts.credentials import (
-    AUTHORITY,
+    CA_FILE,
     ENVIRONMENT,
     OPERATOR,
     environment_of,
@@ -28,8 +28,7 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import AwaitLeader, RemoveFile, Step, WriteFile, WriteSecret
 from overweave.remote.stores import consul, etcd
 
-from . import agent as store_agent
-from . import agent_steps, drop_in
+from . import agent_steps, drop_in, store_agent
 
 
 def heartbeat_and_ttl(hosts: int) -> tuple[int, int]:
@@ -195,7 +194,7 @@ def write_credentials(facts: FleetFacts, host: HostFacts, certificate: Secret | 
     if host.name in fleet.servers and facts.credentials and (token := operator_of(facts.credentials)):
         wanted[OPERATOR] = token
     if host.name in fleet.servers and facts.issuer:
-        wanted[AUTHORITY] = facts.issuer.authority.text
+        wanted[CA_FILE] = facts.issuer.authority.text
         if fleet.store.in_etcd:
             wanted[etcd.TRUSTED] = facts.issuer.authorities
     steps: list[Step] = [

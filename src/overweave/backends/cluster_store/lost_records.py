@@ -11,7 +11,7 @@ from overweave.remote.facts.attachments import Attachment
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import some
 
-from . import agent as store_agent
+from . import store_agent
 
 
 def unrecorded_on(facts: FleetFacts) -> dict[str, tuple[Attachment, ...]]:

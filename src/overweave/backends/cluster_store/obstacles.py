@@ -11,7 +11,7 @@ from overweave.remote.facts.live import Live
 from overweave.remote.steps import CreateNetwork, Plan, RemoveNetwork, RestartEngine, some
 from overweave.remote.stores import consul, etcd
 
-from . import agent as store_agent
+from . import store_agent
 from .placement import all_known_servers
 from .preflight import store
 

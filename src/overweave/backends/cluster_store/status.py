@@ -9,7 +9,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.gossip.islands import unseen
 
-from . import agent as store_agent
+from . import store_agent
 from .placement import all_known_servers
 
 

@@ -48,7 +48,7 @@ def existing(result: ExistingProof) -> RenderableType:
     parts = [part for service in result.services for part in _service(service)]
     counts = f"{result.passed} checks green, {result.red} red, {result.not_checked} not checked"
     parts.append(_summary(result, counts))
-    kinds = {way.kind for service in result.services for way in service.ways}
+    kinds = {path.kind for service in result.services for path in service.ways}
     if MESH_PORT in kinds and LARGE not in kinds:
         parts.append(Text(ONLY_SMALL))
     return Group(*parts, *_causes(result.causes))
@@ -61,15 +61,17 @@ def _service(proven: Proven) -> Iterator[RenderableType]:
     yield Text.assemble((placed.service.name, "bold"), f": {tasks}", f", {port}" if proven.ways else "")
     if proven.ways:
         table = plain_table("path", "at", "", "from hosts", "the service sees")
-        for way in proven.ways:
-            verdicts = way.checks.values()
-            sees = some(address for addresses in way.seen_as.values() for address in addresses)
+        for path in proven.ways:
+            verdicts = path.checks.values()
+            sees = some(address for addresses in path.seen_as.values() for address in addresses)
             table.add_row(
-                way.kind,
-                Text(way.at),
+                path.kind,
+                Text(path.at),
                 _cell(min(verdicts, key=lambda verdict: (verdict.ok, not is_red(verdict)))),
                 f"{sum(verdict.ok for verdict in verdicts)} of {len(verdicts)}",
-                {None: "", True: "the client's address", False: f"not the client: {sees}"}[way.keeps_address],
+                {None: "", True: "the client's address", False: f"not the client: {sees}"}[
+                    path.keeps_address
+                ],
             )
         yield table
     yield from (_line(verdict, verdict.detail) for verdict in proven.problems)
@@ -77,13 +79,15 @@ def _service(proven: Proven) -> Iterator[RenderableType]:
     yield Text()
 
 
-def _details(ways: Iterable[PathResult]) -> Iterator[Text]:
+def _details(paths: Iterable[PathResult]) -> Iterator[Text]:
     """One line for all hosts and paths that had the same result."""
     alike: dict[tuple[Verdict, str], list[str]] = {}
-    for way in ways:
-        for verdict in dict.fromkeys(its for its in way.checks.values() if not its.ok):
-            hosts = some(host for host, its in way.checks.items() if its == verdict)
-            alike.setdefault((verdict, hosts), []).append(f"{way.kind} ({way.at})" if way.at else way.kind)
+    for path in paths:
+        for verdict in dict.fromkeys(its for its in path.checks.values() if not its.ok):
+            hosts = some(host for host, its in path.checks.items() if its == verdict)
+            alike.setdefault((verdict, hosts), []).append(
+                f"{path.kind} ({path.at})" if path.at else path.kind
+            )
     for (verdict, hosts), names in alike.items():
         yield _line(verdict, f"{hosts}  {', '.join(names)}: {verdict.detail}")
 

@@ -85,16 +85,16 @@ def trace(result: Trace) -> str:
     return picture(STYLE, width, height, [*parts, *_draw_lines(foot, bottom + 2 * PAD + 4)])
 
 
-def _columns(way: TracedPath) -> tuple[list[Hop], list[Hop], Hop | None]:
+def _columns(path: TracedPath) -> tuple[list[Hop], list[Hop], Hop | None]:
     """The hops down on the left, the hops up on the right, and the hops below both columns."""
-    first = way.hops[0].space.host
-    if any(hop.space.host != first for hop in way.hops):
-        cut = next(n for n, hop in enumerate(way.hops) if hop.space.host != first)
-        return list(way.hops[:cut]), list(way.hops[cut:]), None
+    first = path.hops[0].space.host
+    if any(hop.space.host != first for hop in path.hops):
+        cut = next(n for n, hop in enumerate(path.hops) if hop.space.host != first)
+        return list(path.hops[:cut]), list(path.hops[cut:]), None
     # A path through a balancer passes the bridge twice, and turns at the virtual address.
-    turns = (n for kind in (Kind.VIRTUAL, Kind.BRIDGE) for n, hop in enumerate(way.hops) if hop.kind is kind)
-    at = next(turns, len(way.hops) // 2)
-    return list(way.hops[:at]), list(way.hops[at + 1 :]), way.hops[at]
+    turns = (n for kind in (Kind.VIRTUAL, Kind.BRIDGE) for n, hop in enumerate(path.hops) if hop.kind is kind)
+    at = next(turns, len(path.hops) // 2)
+    return list(path.hops[:at]), list(path.hops[at + 1 :]), path.hops[at]
 
 
 def _groups(hops: Iterable[Hop]) -> list[tuple[Space, list[Hop]]]:
@@ -224,8 +224,11 @@ def _head(result: Trace) -> Iterator[str]:
 
 def _foot(result: Trace) -> Iterator[tuple[str, str]]:
     """The class and the words of each paragraph below the picture."""
-    for way in result.ways:
-        yield "good" if way.arrives else "bad", f"ping {way.source} → {way.target}: {echo_words(way.echo)}"
+    for path in result.ways:
+        yield (
+            "good" if path.arrives else "bad",
+            f"ping {path.source} → {path.target}: {echo_words(path.echo)}",
+        )
     if calls := result.calls:
         yield "good" if calls.verdict.ok else "bad", calls_words(calls)
     if alias := result.alias:

@@ -73,10 +73,10 @@ def _trace_lines(result: Trace, signs: Signs, width: int) -> Iterator[Text]:
         yield from _draw(result.there, signs, width)
     if result.back is not None:
         yield from _back(result.back, signs, width)
-    for number, way in enumerate(result.ways):
-        if way.echo is not None:
-            words = f"{way.source} -> {way.target}: {echo_words(way.echo)}"
-            yield _labelled("ping" * (number == 0), words, _style(way.arrives))
+    for number, path in enumerate(result.ways):
+        if path.echo is not None:
+            words = f"{path.source} -> {path.target}: {echo_words(path.echo)}"
+            yield _labelled("ping" * (number == 0), words, _style(path.arrives))
     if result.calls is not None:
         yield _labelled("calls", calls_words(result.calls), _style(result.calls.verdict.ok))
     if result.alias is not None:
@@ -92,7 +92,7 @@ def _trace_lines(result: Trace, signs: Signs, width: int) -> Iterator[Text]:
 
 def _broken(result: Trace) -> Iterator[Text]:
     """The cause, or else the first broken hop with all its problems; then one line for each other one."""
-    hops = [hop for way in result.ways for hop in way.hops]
+    hops = [hop for path in result.ways for hop in path.hops]
     if cause := result.cause:
         yield _labelled("cause", f"{cause.where}: {cause.seen}", "bold red")
         yield _labelled("fix", cause.fix)
@@ -129,8 +129,8 @@ def verdict(result: Trace) -> str:
         return "the packet arrives, but the client's DNS does not know the name: run `fab doctor`"
     if result.broken is not None and result.arrives:
         return "the packet arrives, but a hop on its path is misconfigured"
-    dead = [way for way in result.ways if way.echo and not way.echo.answered]
-    if result.calls is not None and all(way.arrives for way in result.ways):
+    dead = [path for path in result.ways if path.echo and not path.echo.answered]
+    if result.calls is not None and all(path.arrives for path in result.ways):
         if not is_red(result.calls.verdict):
             return "not every task was checked: the hosts of all tasks must be given, and have Python"
         if result.broken is None:
@@ -194,8 +194,8 @@ def seen_words(hop: Hop) -> str:
     )
 
 
-def _draw(way: TracedPath, signs: Signs, width: int) -> Iterator[Text]:
-    boxes = [(space, list(hops)) for space, hops in groupby(way.hops, key=lambda hop: hop.space)]
+def _draw(path: TracedPath, signs: Signs, width: int) -> Iterator[Text]:
+    boxes = [(space, list(hops)) for space, hops in groupby(path.hops, key=lambda hop: hop.space)]
     for number, (space, hops) in enumerate(boxes):
         first, last = number == 0, number == len(boxes) - 1
         if not first and boxes[number - 1][0].host != space.host:
@@ -237,11 +237,11 @@ def _boxed(content: Text, signs: Signs, inside: int) -> Text:
     return Text.assemble(signs.side, " ", content, " ", signs.side)
 
 
-def _back(way: TracedPath, signs: Signs, width: int) -> Iterator[Text]:
+def _back(path: TracedPath, signs: Signs, width: int) -> Iterator[Text]:
     """The return path, briefly: only its route and its FDB and neighbour entries differ."""
     pieces: list[tuple[str, bool]] = []
     host = ""
-    for hop in way.hops:
+    for hop in path.hops:
         if hop.space.host != host:
             host = hop.space.host
             pieces.append((f"{host}:", True))

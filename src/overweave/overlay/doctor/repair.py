@@ -56,13 +56,13 @@ class Repair:
     failed: OverweaveError | None = None
 
 
-def repair_entries(session: Session, world: StepContext) -> Plan:
+def repair_entries(session: Session, context: StepContext) -> Plan:
     """Fix only the gossip and the FDB and neighbour entries, which is harmless. Returns what was done."""
     checkup, live = examine(session)
     plan = plan_repair(live, checkup.faults)
     entries = make_plan(*(stage for stage in plan.stages if _writes_entries(stage)))
     if entries:
-        apply(entries, world)
+        apply(entries, context)
     return entries
 
 
@@ -80,7 +80,7 @@ def next_plan(
 
 def repair(
     session: Session,
-    world: StepContext,
+    context: StepContext,
     show: Show,
     ask: Ask,
     gone: Callable[[Checkup], Collection[str]] = lambda checkup: (),
@@ -100,7 +100,7 @@ def repair(
 
     def act(plan: Plan, done: Done) -> None:
         _, interrupting = by_interruption(plan)
-        apply(plan, world, done, go_on=not interrupting)
+        apply(plan, context, done, go_on=not interrupting)
         if any(isinstance(step, InstallTunnel) for step in plan.steps):
             # They do so by themselves. Until then, they look as if they had to restart.
             session.progress("", "waiting until the engines have found each other")

@@ -38,13 +38,15 @@ _PEER, _MILLISECONDS, _ERRNO = r"[0-9]{1,6}", r"[0-9]{1,6}\.[0-9]{1,6}", r"E[A-Z
 SERIES = rf"[0-9]{{1,4}} [0-9]{{1,4}} (-|{_MILLISECONDS}) (-|{_ERRNO})"
 """An `agent.ping.Series`."""
 _RESULTS = {
-    "dns": rf"[0-9.]{{7,15}}|rcode [0-9]{{1,2}}|no address|no answer|{_ERRNO}",
-    "icmp": SERIES,
-    "mtu": "[01]",
-    "connect": f"{_MILLISECONDS}|{_ERRNO}",
-    "tcp": rf"ok|no connection|closed|other bytes came|stalled after [0-9]{{1,10}} bytes|{_ERRNO}",
-    "came": "[0-9]{1,3}",
-    "reached": "",
+    "dns": re.compile(rf"[0-9.]{{7,15}}|rcode [0-9]{{1,2}}|no address|no answer|{_ERRNO}"),
+    "icmp": re.compile(SERIES),
+    "mtu": re.compile("[01]"),
+    "connect": re.compile(f"{_MILLISECONDS}|{_ERRNO}"),
+    "tcp": re.compile(
+        rf"ok|no connection|closed|other bytes came|stalled after [0-9]{{1,10}} bytes|{_ERRNO}"
+    ),
+    "came": re.compile("[0-9]{1,3}"),
+    "reached": re.compile(""),
 }
 
 
@@ -64,7 +66,7 @@ class AgentReport(StagedReport):
             if all(0 < int(port) < 1 << 16 for port in (peer, result)):
                 self.stages.add(READY)
                 self.ports = int(peer), int(result)
-        elif kind in _RESULTS and re.fullmatch(_RESULTS[kind], result):
+        elif kind in _RESULTS and _RESULTS[kind].fullmatch(result):
             self.results[kind, int(peer)] = result
 
     def verdict(self, check: str, peer: int, *, address: str, mtu: int) -> Verdict | None:

@@ -24,7 +24,7 @@ from .question import asks
 
 ENVIRONMENT = f"{FOLDER}/engine.env"
 """The file that docker.service reads with EnvironmentFile=."""
-AUTHORITY = f"{FOLDER}/authority.pem"
+CA_FILE = f"{FOLDER}/authority.pem"
 """The fleet's CA with its key, on hosts with a server."""
 OPERATOR = f"{FOLDER}/operator.token"
 """The management token alone, on hosts with a server, for scripts that run on the host."""
@@ -136,7 +136,7 @@ def _token() -> Secret:
 
 
 LIMIT = 65536
-FILES = (SECRETS, ENVIRONMENT, OPERATOR, TLS, AUTHORITY, TRUSTED)
+FILES = (SECRETS, ENVIRONMENT, OPERATOR, TLS, CA_FILE, TRUSTED)
 _READ = 'stat -c "%a %u" "$1" && head -c "$2" "$1"'
 _RUNNING = """\
 tr '\\0' '\\n' 2> /dev/null < "/proc/$pid/environ" | grep -e "^$1=" -e "^$2="

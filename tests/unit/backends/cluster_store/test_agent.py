@@ -6,9 +6,8 @@ import pytest
 from tests.golden.site import Box
 from tests.golden.test_plans import deployed, inventory_of
 
-from overweave.backends.cluster_store import agent as store_agent
-from overweave.backends.cluster_store import agent_steps
-from overweave.backends.cluster_store.agent import Part
+from overweave.backends.cluster_store import agent_steps, store_agent
+from overweave.backends.cluster_store.store_agent import Part
 from overweave.core.model import CONTAINER, SERVICE, SPEC_LABEL
 from overweave.remote.steps import RemoveContainer, RemoveService, RemoveVolume
 

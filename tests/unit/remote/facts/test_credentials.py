@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from overweave.core.command import Result, Secret
 from overweave.remote.facts.credentials import (
-    AUTHORITY,
+    CA_FILE,
     ENVIRONMENT,
     OPERATOR,
     Credentials,
@@ -34,7 +34,7 @@ def test_all_of_it():
         ENVIRONMENT: LINE,
         OPERATOR: operator,
         TLS: Secret("a certificate"),
-        AUTHORITY: Secret("an authority"),
+        CA_FILE: Secret("an authority"),
         TRUSTED: Secret("authorities"),
     }
     running = "CONSUL_HTTP_TOKEN=of-engines\nOVERWEAVE_CERTIFICATE=a1b2\n"

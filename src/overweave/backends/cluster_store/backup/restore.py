@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from overweave.backends.cluster_store.connection import consul_client, store_client
-from overweave.backends.cluster_store.rebuild import rebuild as rebuild_run
+from overweave.backends.cluster_store.rebuild.rebuild import write_lost_records
 from overweave.core.errors import FleetError, Refused, UsageError, refuse
 from overweave.core.findings import Finding, refusals
 from overweave.core.frozen import frozen
@@ -72,14 +72,14 @@ def restore_backup(
     ``keep`` saves a backup of the current store and returns its path; ``show`` is the one of `repair.repair`.
     """
     done, before = apply_after_backup(session, plan, keep if store_client(session).leader() else None)
-    world = changes.step_context(session)
+    context = changes.step_context(session)
     session.progress("", "adding records of containers that joined after the backup")
     try:
-        rebuild_run.write_lost_records(session, world, lambda plan: False)
+        write_lost_records(session, context, lambda plan: False)
     except (Refused, FleetError) as e:
         # The checkup that follows names the containers without a record.
         session.progress("", f"some containers that joined after the backup get no record: {e.message}")
-    repair = doctor_repair.repair(session, world, show, _nothing_stops)
+    repair = doctor_repair.repair(session, context, show, _nothing_stops)
     if repair.failed:
         raise repair.failed
     return Restored(plan, done, before, repair, changes.proven(session, gather_facts(session)))

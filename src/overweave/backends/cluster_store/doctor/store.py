@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
-from overweave.backends.cluster_store import agent as store_agent
+from overweave.backends.cluster_store import store_agent
 from overweave.core.findings import error, warning
 from overweave.overlay.doctor.engines import DEPLOY, restart_step
 from overweave.overlay.doctor.fault import Fault

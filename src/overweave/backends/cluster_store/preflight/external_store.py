@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from ipaddress import IPv4Address
 
-from overweave.backends.cluster_store import agent as store_agent
+from overweave.backends.cluster_store import store_agent
 from overweave.core.findings import Finding, error
 from overweave.remote.facts.docker_unit import DROP_IN_FOLDER
 from overweave.remote.facts.engine_proxy import EngineProxy

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from overweave.backends.cluster_store import agent as store_agent
+from overweave.backends.cluster_store import store_agent
 from overweave.core.findings import Finding, error
 from overweave.core.model import Fleet
 from overweave.core.store_versions import of_tag

@@ -6,7 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator
 
-from overweave.backends.cluster_store import agent as store_agent
+from overweave.backends.cluster_store import store_agent
 from overweave.backends.cluster_store.placement import kind_known_to, servers_known_to
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import grouped

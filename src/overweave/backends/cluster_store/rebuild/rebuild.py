@@ -79,7 +79,7 @@ def with_store(facts: FleetFacts, hosts: Mapping[str, Remembered]) -> Plan:
     return Plan(start.stages + plan.stages) if plan else plan
 
 
-def write_lost_records(session: Session, world: StepContext, confirm: Callable[[Plan], bool]) -> Rebuilt:
+def write_lost_records(session: Session, context: StepContext, confirm: Callable[[Plan], bool]) -> Rebuilt:
     """Write missing records until none are left. ``confirm`` is that of `converge`."""
     plan, facts = make_rebuild(session)
     done = Done()
@@ -91,7 +91,7 @@ def write_lost_records(session: Session, world: StepContext, confirm: Callable[[
 
     written = converge(
         plan,
-        lambda plan: apply(plan, world, done),
+        lambda plan: apply(plan, context, done),
         plan_again,
         confirm=confirm,
         rounds=ROUNDS,

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from overweave.backends.cluster_store import agent as store_agent
-from overweave.backends.cluster_store import agent_steps, batches
+from overweave.backends.cluster_store import agent_steps, batches, store_agent
 from overweave.backends.cluster_store import host as cluster_host
 from overweave.core.findings import Finding, error
 from overweave.core.model import Fleet

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from overweave.backends.cluster_store import agent as store_agent
-from overweave.backends.cluster_store import agent_steps
+from overweave.backends.cluster_store import agent_steps, store_agent
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import Fleet
 from overweave.remote.facts.fleet import FleetFacts

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 from pathlib import Path
 
-from overweave.backends.cluster_store import agent as store_agent
+from overweave.backends.cluster_store import store_agent
 from overweave.backends.cluster_store import store_facts as status
 from overweave.backends.cluster_store.backup import save as backup_save
 from overweave.backends.cluster_store.backup.format import Backup
