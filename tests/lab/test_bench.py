@@ -78,15 +78,15 @@ def test_what_can_not_be_measured_is_refused(deployed):
     for option, told in (
         (
             ("--seconds", "0"),
-            "overweave: --seconds 0.0: not between 0.1 and 60\n  -> give a number within these",
+            "overweave: --seconds 0.0: not between 0.1 and 60\n  -> give a number in this range",
         ),
         (
             ("--streams", "65"),
-            "overweave: --streams 65: not between 1 and 64\n  -> give a number within these",
+            "overweave: --streams 65: not between 1 and 64\n  -> give a number in this range",
         ),
         (
             ("--port", "70000"),
-            "overweave: --port 70000: not between 0 and 65535\n  -> give a number within these",
+            "overweave: --port 70000: not between 0 and 65535\n  -> give a number in this range",
         ),
     ):
         refused = deployed.fab("bench-overlay", "-H", "host1,host2", *option)
