@@ -22,7 +22,7 @@ from overweave.remote.facts.swarm.migration import (
     Moving,
     Overlay,
     Pool,
-    _note,
+    _record,
 )
 from overweave.remote.facts.swarm.nodes import SwarmMembership
 from overweave.remote.steps import (
@@ -143,7 +143,7 @@ class Movers:
             )
             for name, (ran, mode, seats) in machine.containers.items()
         }
-        return Moving(_note(machine.note, ""), tuple(STORE.values()) if machine.flags else (), containers)
+        return Moving(_record(machine.note, ""), tuple(STORE.values()) if machine.flags else (), containers)
 
     def carry_out(self, steps):
         for step in steps:

@@ -4,9 +4,11 @@ Input: ``peer NUMBER ADDRESS NAME TCP-PORT UDP-PORT CHECK...`` and ``avoid NUMBE
 Output: ``ready TCP-PORT UDP-PORT`` or ``failed WHY``, and for each stage:
 
     light   dns NUMBER ANSWER, icmp NUMBER SERIES, mtu NUMBER 0|1, connect NUMBER MILLISECONDS|ERRNO,
-            reached NUMBER, light-done
+            light-done
     heavy   tcp NUMBER ok|WHY, heavy-done
     end     came NUMBER DATAGRAMS, bye
+
+``reached NUMBER`` comes as soon as an avoided address answers, so the other stages run while it may.
 """
 
 from __future__ import annotations
@@ -76,7 +78,8 @@ class Endpoint:
         """Raises `OSError` if it can't listen."""
         self._loop, self._token, self._number, self._mtu, self._timeout = loop, token, number, mtu, timeout
         self._peers: dict[int, Peer] = {}
-        self._avoided: dict[int, Series] = {}
+        self._avoided: list[Series] = []
+        self._listen_until = 0.0
         self._senders: dict[int, Sender] = {}
         self._datagrams: set[tuple[int, bytes]] = set()
         self._stream = stream_of(token)
@@ -93,7 +96,8 @@ class Endpoint:
         if command == "peer":
             self._peers[int(words[0])] = Peer(self._mtu, *words[1:])
         elif command == "avoid":
-            self._avoided[int(words[0])] = Series(words[1])
+            reached = partial(report, self._token, "reached", words[0])
+            self._avoided.append(Series(words[1], on_first_reply=reached))
         else:
             {"light": self._light, "heavy": self._heavy, "end": self._end}[command]()
 
@@ -107,15 +111,15 @@ class Endpoint:
         self._pinged = self._with_check("icmp", "mtu")
         for peer in self._pinged.values():
             self._warm_up(peer)
-        for series in self._avoided.values():
+        for series in self._avoided:
             self._pinger.send(series, AVOID_DELAYS, replies=1)
+            self._listen_until = self._began + min(AVOID_SECONDS, self._timeout)
         for index, delay in enumerate(DATAGRAM_DELAYS):
             self._loop.after(delay, partial(self._send_datagram, index, *self._with_check("udp").values()))
         for number, peer in self._with_check("connect", "tcp").items():
             self._senders[number] = Sender(self._loop, peer.address, peer.tcp, self._timeout)
         # The last datagram needs no longer than a tick, or else the pings are slow and take longer anyway.
-        least = AVOID_SECONDS if self._avoided else DATAGRAM_DELAYS[-1] + TICK
-        self._loop.after(min(least, self._timeout), self._finish_light)
+        self._loop.after(min(DATAGRAM_DELAYS[-1] + TICK, self._timeout), self._finish_light)
 
     def _warm_up(self, peer: Peer) -> None:
         def measure_more() -> None:
@@ -172,9 +176,6 @@ class Endpoint:
             report(self._token, "connect", number, sender.outcome)
             if "tcp" not in self._peers[number].checks:
                 sender.close()
-        for number, series in self._avoided.items():
-            if series.trips:
-                report(self._token, "reached", number)
         return report(self._token, "light-done")
 
     def _heavy(self) -> None:
@@ -201,11 +202,13 @@ class Endpoint:
             send_next()
 
     def _end(self) -> None:
+        if (left := self._listen_until - time.monotonic()) > 0:
+            return self._loop.after(left, self._end)
         self._receive_datagrams()
         senders = sorted(number for number, _ in self._datagrams)
         for number, datagrams in itertools.groupby(senders):
             report(self._token, "came", number, len(list(datagrams)))
-        report(self._token, "bye")
+        return report(self._token, "bye")
 
 
 def main(token: str, number: str, address: str, mtu: str, timeout: str) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.core.parallel import Cancel, each
+from overweave.core.parallel import Cancel, each, meanwhile
 from overweave.core.protocols import Clock, Progress, Writer
 
 from . import agents, busybox, probes
@@ -63,10 +63,11 @@ def prove(
         if not on_anchors:
             progress("", f"proof: a probe container on each of {len(hosts)} hosts")
         names = place.anchors if on_anchors else start_probes(dict.fromkeys(hosts, place.network))
+        namespaces = meanwhile(lambda: gather_namespaces(writers, place, cancel))
         endpoints = each(hosts, find_endpoint, cancel=cancel).all()
         if chosen:
             progress("", f"proof: {len(chosen)} directed pairs")
-        before = gather_namespaces(writers, place, cancel)
+        before = namespaces()
         stop_watching = stack.enter_context(
             watching(
                 writers,
