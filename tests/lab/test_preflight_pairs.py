@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.bed import load
-from tests.lab.marks import long, on_both
+from tests.lab.marks import CURRENT_ID, long, on_both
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -41,8 +41,8 @@ def left(bed):
 
 
 def ended(bed):
-    """Wait for the unit that works behind each start of an engine: in Perl it tells all engines of its host's
-    containers, and they write that down."""
+    """Wait for the unit that runs after each start of an engine: it announces its host's containers
+    to all engines, which log that."""
     at_work = "systemctl is-active overweave-boot || true"
     wait_for(
         lambda: all(bed.do(h.name, at_work).strip() == "inactive" for h in bed.hosts),
@@ -111,7 +111,10 @@ PORTS = [
 
 @on_both
 @pytest.mark.parametrize(("check", "protocol", "port"), PORTS)
-def test_one_way(place, check, protocol, port):
+def test_one_way(request, place, kind, check, protocol, port):
+    if (kind, check) == ("deployed", "pairs.udp-7946") and CURRENT_ID in request.node.name:
+        why = "a swarm's engine would log the probe of its encrypted gossip as an attack, so none is sent"
+        request.applymarker(pytest.mark.xfail(reason=why, strict=True))
     cut(place, "host2", "host3", *to(protocol, port))
     brief, (found,) = findings(place)
     assert brief == [(check, "error", "host2", "host3")]
