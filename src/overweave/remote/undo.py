@@ -24,8 +24,12 @@ _SET_ASIDE = """\
 docker() { command docker -H unix:///var/run/docker.sock "$@"; }
 docker container inspect "$1" > /dev/null 2>&1 || exit 0
 docker rm -fv "$2" > /dev/null 2>&1
-docker update --restart no "$1" > /dev/null && docker stop -t 5 "$1" > /dev/null && docker rename "$1" "$2"
+docker update --restart no "$1" > /dev/null || exit
+move() { docker stop -t 5 "$1" > /dev/null && docker rename "$1" "$2"; }
+move "$@" 2> /dev/null || move "$@"
 """
+"""The boot unit may start the container just after the stop, and Docker 20.10 can't rename one that runs on a
+swarm's overlay. So there is a second try."""
 _BRING_BACK = """\
 docker container inspect {aside} > /dev/null 2>&1 || exit 0
 docker rm -fv {name} > /dev/null 2>&1
