@@ -173,6 +173,6 @@ def _network_by_host(facts: FleetFacts, hosts: Sequence[str], name: str) -> dict
     it, so it gets what a manager lists."""
     named = {host: facts.hosts[host].network(name) for host in hosts}
     networks = {host: n if n and n.driver == "overlay" else None for host, n in named.items()}
-    members = [host for host in hosts if facts.node(host)]
+    members = [host for host in hosts if facts.hosts[host].member.node in facts.nodes]
     listed = next((n for host in members if (n := networks[host]) and n.scope == "swarm"), None)
     return networks | {host: networks[host] or listed for host in members}
