@@ -76,7 +76,11 @@ def paths(facts: FleetFacts) -> Iterator[Finding]:
     dropped_by_rules = cache(lambda: explained(facts))
     frames = vxlan_udp_port(facts)
     vital = {frames, *(need.port for need in needs(facts) if need.vital)}
-    nothing = {d for d, path in pairs.paths.items() if nothing_arrives(path)}
+    nothing = {
+        d
+        for d, path in pairs.paths.items()
+        if nothing_arrives(replace(path, underlay=None) if _pings_bypass_tunnel(fleet, d) else path)
+    }
     # A firewall rule drops everything that is needed there, and has a finding.
     without = {
         d
@@ -139,14 +143,20 @@ def nothing_arrives(path: Path) -> bool:
     return len(travels) + len(path.ports) > 1 and not any(travels) and "ok" not in path.ports.values()
 
 
+def _pings_bypass_tunnel(fleet: Fleet, direction: Direction) -> bool:
+    """To a host that keeps its own address, only the overlay's ports are routed through the tunnel."""
+    return bool(fleet.tunnel and direction[1] in fleet.tunnel.keeping)
+
+
 def _no_path(facts: FleetFacts, pairs: PairFacts, group: Group, frames: Port) -> Finding:
     targets = some_names([pairs.ends[to].address for to in dict.fromkeys(to for _, to in group.directions)])
     vpn = in_vpn(facts).get(group.directions[0][0])
     other_address = "set `advertise:` in the inventory to an address that they reach"
     reach = f"see that the VPN of {vpn} is up on both hosts" if vpn else other_address
+    bypass = _pings_bypass_tunnel(facts.fleet, group.directions[0])
     return error(
         "pairs.path",
-        _where(group, "nothing arrives, no VXLAN, no gossip, no echo"),
+        _where(group, f"nothing arrives, no VXLAN, no gossip{'' if bypass else ', no echo'}"),
         matters="all other hosts have to reach the address that a host advertises (moby#17248, moby#27647)",
         fix=f"do the other hosts reach {targets}? If not, {reach}. If so, let firewalls pass {frames}, "
         "TCP and UDP 7946",

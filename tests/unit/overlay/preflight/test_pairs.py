@@ -12,7 +12,7 @@ from tests.unit.overlay.preflight.test_machines import CLEAN, tables
 
 from overweave.backends.cluster_store.preflight import ports
 from overweave.core.findings import Severity
-from overweave.core.model import SPEC_LABEL
+from overweave.core.model import SPEC_LABEL, Tunnel
 from overweave.overlay.preflight import checks as everything
 from overweave.overlay.preflight import firewall, needed_ports, path_quality, paths
 from overweave.remote.agent import NO_PYTHON
@@ -83,6 +83,15 @@ def brief(finding):
 @pytest.mark.parametrize("count", [1, 2, 3, 25])
 def test_paths_that_are_fine_are_no_finding(count):
     assert Wire(count).found() == []
+
+
+def test_pings_that_bypass_a_tunnel_do_not_count_for_its_path(wire):
+    wire.change(("host1", "host2"), ports=dict.fromkeys(GOSSIP, "silent"), vxlan=NOTHING)
+    moved = replace(wire.facts.fleet, tunnel=Tunnel(keeping=frozenset(wire.ends)))
+    (finding,) = paths.paths(wire.facts.with_fleet(moved))
+    assert (finding.check, finding.host, finding.peer) == ("pairs.path", "host1", "host2")
+    assert "echo" not in finding.seen
+    assert finding.fix.startswith("let UDP 51820 pass")
 
 
 def test_what_was_not_looked_at_is_no_finding():
