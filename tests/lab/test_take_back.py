@@ -45,11 +45,17 @@ def failed_units(bed):
     }
 
 
+def overlay_namespaces(bed):
+    return {
+        h.name: bed.do(h.name, "ls /run/docker/netns 2> /dev/null | grep -e - || true") for h in bed.hosts
+    }
+
+
 def fails(bed, *said, status=5, late=(), more=()):
     """A deployment that ends with these words, and with all hosts as they were. Returns what it said.
 
     ``late``: exit codes of where it is noticed a step later."""
-    before, units = bed.state(), failed_units(bed)
+    before, units, namespaces = bed.state(), failed_units(bed), overlay_namespaces(bed)
     ran = bed.deploy(*more)
     assert ran.status in (status, *late), ran
     missing = [text for text in said if text not in ran.said]
@@ -59,6 +65,7 @@ def fails(bed, *said, status=5, late=(), more=()):
         assert bed.do(host.name, "ls /var/lib/overweave 2>/dev/null || true") == ""
         assert bed.do(host.name, "systemctl is-active docker") == "active\n"
     assert failed_units(bed) == units
+    assert overlay_namespaces(bed) == namespaces
     return ran
 
 

@@ -80,6 +80,7 @@ if [ "$1" != boot ]; then
   [ "$(docker info --format '{{.Swarm.LocalNodeState}}' 2> /dev/null)" != inactive ] ||
     docker network disconnect -f docker_gwbridge gateway_ingress-sbox > /dev/null 2>&1
   tries=3 within=86400 remove network docker_gwbridge "$0" > /dev/null 2>&1
+  within=86400 remove_namespaces "$0" > /dev/null 2>&1
 fi
 mv "$notes" "$notes.done" && rm -rf "$link" "$unit" "$notes.done"
 rmdir "$(dirname "$notes")" 2> /dev/null

@@ -21,6 +21,19 @@ remove() { # container|network NAME NOTE
     sleep 1
   done
 }
+remove_namespaces() { # NOTE: those of overlays that are gone. An engine that stops together with its store leaves them
+  networks=$(timeout 60 docker network ls -q) || return
+  for space in /var/run/docker/netns/*-*; do
+    made "@$(stat -c %Y "$space")" "$1" || continue
+    case $networks in *"${space##*-}"*) continue ;; esac
+    links=$(nsenter --net="$space" ip -o link show type veth) && [ ! "$links" ] || continue
+    # The kernel frees a namespace late, and until then its device blocks the VNI.
+    nsenter --net="$space" ip -o link show type vxlan | sed 's/^[0-9]*: \([^:@]*\).*/link del \1/' |
+      nsenter --net="$space" ip -batch -
+    umount "$space"
+    rm -f "$space"
+  done
+}
 create() { # WORDS… NAME: a network that was replaced, unless there is one of that name
   for name; do :; done
   # An engine that has just left a network may reach its store only at the next try (moby#39036).
