@@ -46,9 +46,8 @@ def failed_units(bed):
 
 
 def overlay_namespaces(bed):
-    return {
-        h.name: bed.do(h.name, "ls /run/docker/netns 2> /dev/null | grep -e - || true") for h in bed.hosts
-    }
+    """Those that are mounted: an engine deletes the empty file of a namespace up to a minute later."""
+    return {h.name: re.findall(r"/netns/(\d+-\w+)", bed.do(h.name, "cat /proc/1/mounts")) for h in bed.hosts}
 
 
 def fails(bed, *said, status=5, late=(), more=()):
