@@ -53,6 +53,7 @@ def test_published_ports_that_only_the_engine_answers_are_not_red(swarm):
     swarm.deploy().ok()
     port = "published=8081,target=80,mode=host"
     swarm.do("host1", f"docker service create -q --name web -p {port} {swarm.image} httpd -f -p 80")
-    ran = swarm.fab("prove-services", "--service", "web", "--allow-unchecked", "--json", "-").ok()
+    ran = swarm.fab("prove-services", "--service", "web", "--allow-unchecked", "--json", "-")
+    assert ran.status == 1, "nothing was proven"
     assert (json.loads(ran.out)["red"], json.loads(ran.out)["not_checked"]) == (0, 3)
     assert "over IPv6 the engine answers in the task's place" in ran.out
