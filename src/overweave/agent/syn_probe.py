@@ -31,13 +31,14 @@ AT_ONCE = 200
 """Each probe holds a port, and a process may have only 1024 files."""
 
 
-def syn(source: tuple[str, int], target: tuple[str, int], number: int) -> bytes:
-    """A TCP header with an MSS of 1200."""
+def syn(source: tuple[str, int], target: tuple[str, int], number: int, size: int = 0) -> bytes:
+    """A TCP header with an MSS of 1200, padded with zeros to ``size`` bytes. A kernel discards the data of a
+    SYN."""
     header = struct.pack("!HHIIBBH4xBBH", source[1], target[1], number, 0, 6 << 4, SYN, 8192, 2, 4, 1200)
     ends = b"".join(socket.inet_pton(family_of(address), address) for address, _ in (source, target))
     # The pseudo-headers of IPv4 and IPv6 differ only in zeros and in order, which the sum ignores.
-    total = checksum(ends + struct.pack("!HH", TCP, len(header)) + header)
-    return header[:16] + struct.pack("!H", total) + header[18:]
+    total = checksum(ends + struct.pack("!HH", TCP, max(size, len(header))) + header)
+    return (header[:16] + struct.pack("!H", total) + header[18:]).ljust(size, b"\0")
 
 
 def probe(family: int, targets: dict[int, tuple[str, int]]) -> Iterator[tuple[int, str, str]]:

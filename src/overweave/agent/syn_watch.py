@@ -6,33 +6,19 @@ Input: ``end``. Output: ``watching PATH`` for those that exist, ``ready``, ``saw
 from __future__ import annotations
 
 import contextlib
-import os
 import socket
 from functools import partial
 
 from .capture import TCP, load_payload, mask, number_at, one_of, raw_socket
 from .loop import Loop
+from .namespaces import inside
 from .packets import ip_payload
 from .protocol import report
 from .sockets import received
 from .syn_probe import SYN
 
-CLONE_NEWNET = 0x40000000
 RUN_BITS = 0xFFF00000
 """The numbers of all probes of a run have these bits in common."""
-
-
-def enter_namespace(path: str) -> None:
-    """Move into a network namespace. Sockets stay in the one where they were opened. Raises `OSError`."""
-    with open(path, "rb") as namespace:
-        if hasattr(os, "setns"):
-            os.setns(namespace, CLONE_NEWNET)
-            return
-        # Before Python 3.12. It is slow to load, and Debian's python3-minimal lacks it.
-        import ctypes
-
-        if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), CLONE_NEWNET):
-            raise OSError(ctypes.get_errno(), "setns failed")
 
 
 def main(token: str, first_number: str, *paths: str) -> None:
@@ -51,8 +37,7 @@ def main(token: str, first_number: str, *paths: str) -> None:
         report(token, "bye")
 
     for path in paths:
-        with contextlib.suppress(OSError, ImportError):
-            enter_namespace(path)
+        with contextlib.suppress(OSError), inside(path):
             watched.append((path, raw_socket(socket.AF_INET, TCP, ours)))
             report(token, "watching", path)
             # Last, because a kernel may lack IPv6.

@@ -1,0 +1,53 @@
+"""The hosts' part of `fab check`. Each line of input is a request and its arguments, as JSON. The answer is
+``answer JSON``, or ``failed WHY``.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+from .hops import Capture
+from .protocol import report
+from .records import Hop, Listing, Result, Settings, encode, parse
+from .rounds import Rounds
+from .sender import Probe, send
+from .survey import EngineError, Survey, Surveyor
+
+
+class Requests:
+    def start(self, settings: Any, label: str, kinds: list[str]) -> object:
+        """Measure only these ``kinds``, from the containers that have this ``label``."""
+        decoded = Settings.decode(settings)
+        self._surveyor, self._rounds = Surveyor(decoded.host, label), Rounds(decoded, kinds)
+        self._survey = self._surveyor.survey()
+        return self._survey.listing, self._survey.skipped, self._survey.on_mesh
+
+    def survey(self) -> Listing:
+        """Containers that started after the first survey are left out, so that a check comes to an end."""
+        known = {endpoint.id for endpoint in self._survey.listing.endpoints}
+        now = self._surveyor.survey().containers
+        self._survey = Survey(tuple(one for one in now if any(e.id in known for e in one.endpoints)))
+        return self._survey.listing
+
+    def measure(self, others: dict[str, Any]) -> list[Result]:
+        return self._rounds.run(self._survey, {host: Listing.decode(one) for host, one in others.items()})
+
+    def capture(self, run: int, paths: list[str]) -> None:
+        self._capture = Capture(run, paths)
+
+    def resend(self, probes: list[dict[str, Any]]) -> None:
+        send((Probe(**probe)._replace(watch=()) for probe in probes), 0.6)
+
+    def hops(self) -> list[Hop]:
+        return self._capture.last_hops()
+
+
+def main(token: str) -> None:
+    requests = Requests()
+    for line in sys.stdin:
+        name, *arguments = parse(line)
+        try:
+            report(token, "answer", encode(getattr(requests, name)(*arguments)))
+        except EngineError as e:
+            report(token, "failed", e)

@@ -1,0 +1,184 @@
+"""What a user depends on, each as a measurement: peers, names, egress and published ports.
+
+A measurement is a generator. It yields probes, gets their answers, and returns an `Outcome`. `run` advances
+all of them together, so that a round takes as long as its longest measurement.
+"""
+
+from __future__ import annotations
+
+import functools
+import ipaddress
+from typing import TYPE_CHECKING, NamedTuple
+
+from .dns import RESOLVER
+from .namespaces import HOST
+from .records import (
+    LOCAL_PORT,
+    LOOKUP,
+    NO_TARGET,
+    REACH,
+    REMOTE_PORT,
+    SIZE,
+    TO_FLEET,
+    TO_TARGET,
+    Endpoint,
+    Host,
+    Target,
+    is_ip,
+)
+from .sender import REPLY, Answer, Probe, send
+from .syn_probe import CLOSED, OPEN
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Sequence
+
+    Measurement = Generator[Sequence[Probe], Sequence[Answer], "Outcome"]
+
+DISCARD = 9
+"""The port for a container that listens at none. Its kernel answers with a reset."""
+EGRESS_HOSTS = 2
+
+
+class Outcome(NamedTuple):
+    """``problem`` is "" if it passed. ``probe`` is the one that failed; it went to ``host``, if the
+    measurement has chosen one."""
+
+    check: str
+    problem: str = ""
+    probe: Probe | None = None
+    host: str = ""
+
+
+def run(measurements: Sequence[Measurement]) -> list[Outcome]:
+    outcomes: dict[int, Outcome] = {}
+    asked: dict[int, Sequence[Probe]] = {}
+    answers: dict[Probe, Answer] = {}
+    while len(outcomes) < len(measurements):
+        for number, measurement in enumerate(measurements):
+            try:
+                if number in asked:
+                    asked[number] = measurement.send([answers[probe] for probe in asked.pop(number)])
+                elif number not in outcomes:
+                    asked[number] = next(measurement)
+            except StopIteration as end:
+                outcomes[number] = end.value
+        answers = send(probe for probes in asked.values() for probe in probes)
+    return [outcomes[number] for number in range(len(measurements))]
+
+
+def reach(source: Endpoint, target: Endpoint) -> Measurement:
+    """A full-size SYN must get the answer that the target's sockets would give. Unlike a ping, that also
+    shows a fault that only TCP has, and no firewall needs to allow it besides the application's port."""
+    good = (OPEN,) if target.ports else (OPEN, CLOSED)
+    large = [Probe(source.namespace, target.address, port, full=True) for port in target.ports or (DISCARD,)]
+    (first,) = yield large[:1]
+    if first.source == target.address:
+        return Outcome(REACH, f"the sender has the address {target.address} itself")
+    if first.kind in good:
+        return Outcome(REACH)
+    small = [probe._replace(full=False) for probe in large]
+    answers = yield large + small
+    passed = [probe for probe, answer in zip(large + small, answers) if answer.kind in good]
+    if not passed:
+        return Outcome(REACH, _failure(small[0], answers[len(large)]), small[0])
+    if passed[0].full:
+        return Outcome(REACH)
+    problem = f"packets of {first.size} bytes are lost, and small ones arrive"
+    return Outcome(SIZE, problem, passed[0]._replace(full=True))
+
+
+def resolve(source: Endpoint, resolver: str, target: Endpoint) -> Measurement:
+    if _is_public(resolver):
+        return Outcome(LOOKUP, f"its resolv.conf names {resolver}, which knows no containers")
+    (answer,) = yield [Probe(source.namespace, resolver, RESOLVER[1], target.name)]
+    # Containers on many hosts may share a name, and a datagram has room for only 30 addresses.
+    if target.address in answer.addresses or (answer.truncated and answer.addresses):
+        return Outcome(LOOKUP)
+    if answer.addresses:
+        return Outcome(LOOKUP, f"{target.name} resolves to {answer.addresses[0]}, not to {target.address}")
+    return Outcome(LOOKUP, _unresolved(target.name, resolver, answer))
+
+
+def reach_fleet(namespace: str, hosts: Sequence[Host]) -> Measurement:
+    """A container must get the answer from another host that its own host gets. So no firewall of that other
+    host causes an alarm. Pings come last, because they would miss a fault that only TCP has."""
+    near = hosts[:EGRESS_HOSTS]
+    choices = [
+        *([(host, Probe(HOST, host.address, host.port))] for host in near),
+        [(host, Probe(HOST, host.address)) for host in near],
+        [(host, Probe(HOST, host.inner_address)) for host in near if host.inner_address != host.address],
+    ]
+    for choice in filter(None, choices):
+        answers = yield [probe for _, probe in choice]
+        for (host, probe), expected in zip(choice, answers):
+            if expected.kind:
+                probe = probe._replace(namespace=namespace)
+                (answer,) = yield [probe]
+                problem = f"{_failure(probe, answer)}, which its host reaches"
+                return Outcome(TO_FLEET, "" if answer.kind == expected.kind else problem, probe, host.name)
+    return Outcome(NO_TARGET, f"its host itself gets no answer from {' or '.join(h.name for h in near)}")
+
+
+def reach_target(namespace: str, resolver: str, target: Target) -> Measurement:
+    addresses = [target.host]
+    if not is_ip(target.host):
+        (answer,) = yield [Probe(namespace, resolver, RESOLVER[1], target.host)]
+        if not (addresses := answer.addresses[:3]):
+            return Outcome(TO_TARGET, _unresolved(target.host, resolver, answer))
+    probes = [Probe(namespace, address, target.port) for address in addresses]
+    answers = yield probes
+    if any(answer.kind in (OPEN, REPLY) for answer in answers):
+        return Outcome(TO_TARGET)
+    (of_host,) = yield [probes[0]._replace(namespace=HOST)]
+    host = "which its host reaches" if of_host.kind in (OPEN, REPLY) else "which its host can't reach either"
+    return Outcome(TO_TARGET, f"{_failure(probes[0], answers[0])}, {host}", probes[0])
+
+
+def local_port(address: str, port: int, namespace: str, proxied: Callable[[], Target | None]) -> Measurement:
+    """The SYN must arrive in the container. If the host's own stack answers it, docker-proxy must have the
+    port, and the address that it is ``proxied`` to must lead to the container."""
+    probe = Probe(HOST, address, port, watch=(namespace, HOST))
+    (answer,) = yield [probe]
+    if answer.kind == OPEN and answer.arrived == {HOST}:
+        if (target := proxied()) is None:
+            return Outcome(LOCAL_PORT, f"{_at(probe)} leads to a program of the host", probe)
+        probe = Probe(HOST, *target, watch=(namespace,))
+        (answer,) = yield [probe]
+    if answer.kind and namespace in answer.arrived:
+        return Outcome(LOCAL_PORT)
+    if answer.kind == OPEN:
+        return Outcome(LOCAL_PORT, f"{_at(probe)} is answered by something other than the container", probe)
+    via = "" if (probe.address, probe.port) == (address, port) else f", where docker-proxy sends port {port}"
+    return Outcome(LOCAL_PORT, _failure(probe, answer) + via, probe)
+
+
+def remote_port(address: str, port: int) -> Measurement:
+    """A reset is an answer: the container may not listen at the port that it publishes."""
+    probe = Probe(HOST, address, port)
+    (answer,) = yield [probe]
+    return Outcome(REMOTE_PORT, "" if answer.kind else _failure(probe, answer), probe)
+
+
+@functools.lru_cache(maxsize=64)
+def _is_public(address: str) -> bool:
+    return ipaddress.ip_address(address).is_global
+
+
+def _at(probe: Probe) -> str:
+    address = f"[{probe.address}]" if ":" in probe.address else probe.address
+    return f"{address}:{probe.port}" if probe.port else address
+
+
+def _failure(probe: Probe, answer: Answer) -> str:
+    if answer.error:
+        return f"can't send to {_at(probe)} ({answer.error})"
+    if answer.kind:
+        return f"{'a reset' if answer.kind == CLOSED else 'a wrong answer'} from {_at(probe)}"
+    return f"no answer from {_at(probe)}"
+
+
+def _unresolved(name: str, resolver: str, answer: Answer) -> str:
+    if answer.kind:
+        return f"its resolver {resolver} answers {answer.error} for {name}"
+    why = f" ({answer.error})" if answer.error else ""
+    return f"its resolver {resolver} gives no answer for {name}{why}"

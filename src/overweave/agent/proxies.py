@@ -1,0 +1,49 @@
+"""Where docker-proxy sends the connections to a published port."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import TYPE_CHECKING
+
+from .records import Published, Target, is_ip
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+
+class Proxies:
+    """Reads the processes at most once in a round, and only for a port that is new."""
+
+    def __init__(self) -> None:
+        self._known: dict[tuple[str, str, int], Target] = {}
+        self._running: dict[tuple[str, int], Target] | None = None
+
+    def next_round(self, ports: Iterable[Published]) -> None:
+        ids = {port.id for port in ports}
+        self._known, self._running = {key: to for key, to in self._known.items() if key[0] in ids}, None
+
+    def target(self, port: Published) -> Target | None:
+        key = port.id, port.address, port.port
+        if key not in self._known:
+            if self._running is None:
+                self._running = _running()
+            if target := self._running.get((port.address, port.port)):
+                self._known[key] = target
+        return self._known.get(key)
+
+
+def _running() -> dict[tuple[str, int], Target]:
+    found = {}
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with contextlib.suppress(OSError, KeyError, ValueError), open(f"/proc/{pid}/cmdline", "rb") as file:
+            program, *words = file.read(1024).decode().split("\0")
+            flags = dict(zip(words, words[1:]))
+            if (
+                program.endswith("docker-proxy")
+                and flags["-proto"] == "tcp"
+                and is_ip(flags["-container-ip"])
+            ):
+                target = Target(flags["-container-ip"], int(flags["-container-port"]) & 0xFFFF)
+                found[flags["-host-ip"], int(flags["-host-port"])] = target
+    return found

@@ -1,0 +1,166 @@
+"""Chooses what a host measures in a round, and decides when a failure has lasted long enough to count."""
+
+from __future__ import annotations
+
+import time
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+from .listeners import ANY
+from .measurements import local_port, reach, reach_fleet, reach_target, remote_port, resolve, run
+from .proxies import Proxies
+from .records import (
+    ACCEPTED,
+    EGRESS,
+    FAILED,
+    KINDS,
+    NAMES,
+    NO_TARGET,
+    PEERS,
+    PORTS,
+    SUSPECT,
+    Endpoint,
+    Listing,
+    Published,
+    Result,
+    Settings,
+)
+from .survey import Container, Survey
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+
+    from .measurements import Measurement
+
+GRACE_SECONDS = 3.0
+"""A failure counts if both containers are still listed so long after it, and it happens again."""
+LOOPBACK = {ANY: "127.0.0.1", "::": "::1"}
+
+
+class _Planned(NamedTuple):
+    subject: Result
+    measurement: Measurement
+    young: bool
+
+
+def identity(result: Result) -> tuple[str, str, str]:
+    """The same in each round, for as long as the same containers run."""
+    return result.kind, result.source_id, result.target_id
+
+
+def pair_up(sources: Sequence[Endpoint], targets: Sequence[Endpoint]) -> list[tuple[Endpoint, Endpoint]]:
+    """The fewest pairs in which each source and each target occurs. An answer needs the FDB entries of both
+    ends, so these pairs use all entries that two hosts have for each other."""
+    count = max(len(sources), len(targets)) if sources and targets else 0
+    return [(sources[i % len(sources)], targets[i % len(targets)]) for i in range(count)]
+
+
+def by_network(endpoints: Iterable[Endpoint]) -> dict[str, list[Endpoint]]:
+    found: dict[str, list[Endpoint]] = {}
+    for endpoint in endpoints:
+        found.setdefault(endpoint.network_id, []).append(endpoint)
+    return found
+
+
+class Rounds:
+    def __init__(self, settings: Settings, kinds: Collection[str] = KINDS) -> None:
+        self._settings, self._kinds, self._proxies = settings, kinds, Proxies()
+        self._outside = [host for host in settings.others if host.address]
+        self._failing_since: dict[tuple[str, str, str], float] = {}
+
+    def run(self, survey: Survey, others: Mapping[str, Listing], more: Iterable[Result] = ()) -> list[Result]:
+        """Measure once, with listings that were just made. ``more`` are results of the caller, which also
+        count only if they last."""
+        started = time.monotonic()
+        planned = [one for one in self._plan(survey, others) if one.subject.kind in self._kinds]
+        results = [(result, False) for result in more]
+        for (subject, _, young), outcome in zip(planned, run([one.measurement for one in planned])):
+            # The inventory's targets measure egress, too.
+            if outcome.check == NO_TARGET and self._settings.targets:
+                continue
+            probe, host = outcome.probe, outcome.host or subject.target_host
+            result = subject._replace(check=outcome.check, problem=outcome.problem, target_host=host)
+            if probe and outcome.problem:
+                result = result._replace(address=probe.address, port=probe.port)
+            results.append((result, young))
+        before = self._failing_since
+        failing = (identity(result) for result, _ in results if result.problem)
+        self._failing_since = {key: before.get(key, started) for key in failing}
+        return [self._judged(r, young, started) if r.problem else r for r, young in results]
+
+    def _judged(self, result: Result, young: bool, now: float) -> Result:
+        if any(accept.covers_result(result) for accept in self._settings.accepts):
+            return result._replace(state=ACCEPTED)
+        lasts = now - self._failing_since[identity(result)] >= GRACE_SECONDS
+        return result._replace(state=FAILED if lasts and not young else SUSPECT)
+
+    def _plan(self, survey: Survey, others: Mapping[str, Listing]) -> Iterator[_Planned]:
+        own = survey.listing
+        resolvers = {e.id: container.resolver for container in survey.containers for e in container.endpoints}
+        for kind in (PEERS, NAMES):
+            for source, to in self._pairs(kind, own, others.values()):
+                subject = _aimed(_subject(kind, source), to)._replace(network=source.network)
+                measurement = (
+                    reach(source, to) if kind == PEERS else resolve(source, resolvers[source.id], to)
+                )
+                yield _Planned(subject, measurement, source.young or to.young)
+        self._proxies.next_round(own.published)
+        for container in survey.containers:
+            yield from self._egress(container) if container.egress else ()
+            yield from self._local_ports(container)
+        yield from self._remote_ports(others)
+
+    def _pairs(self, kind: str, own: Listing, others: Iterable[Listing]) -> list[tuple[Endpoint, Endpoint]]:
+        everywhere = [[e for e in one.endpoints if kind == PEERS or e.name] for one in (own, *others)]
+        local, *remote = map(by_network, everywhere)
+        pairs = []
+        for network, sources in by_network(own.endpoints).items():
+            found = [pair for host in remote for pair in pair_up(sources, host.get(network, ()))]
+            if kind == PEERS or not found:
+                near = local.get(network, [])
+                found += pair_up(sources, near[1:] + near[:1])
+            pairs += found
+        # When containers come and go, the others pair up differently. A pair that fails has to stay.
+        mine, targets = {e.id: e for e in own.endpoints}, {e.id: e for one in everywhere for e in one}
+        for failing, source, target in self._failing_since:
+            if failing == kind and source in mine and target in targets:
+                pairs.append((mine[source], targets[target]))
+        return [(source, target) for source, target in dict.fromkeys(pairs) if source.id != target.id]
+
+    def _egress(self, container: Container) -> Iterator[_Planned]:
+        own = container.endpoints[0]
+        subject = _subject(EGRESS, own)
+        if self._outside:
+            yield _Planned(subject, reach_fleet(own.namespace, self._outside), own.young)
+        for target in self._settings.targets:
+            named = subject._replace(target=str(target), target_id=str(target))
+            yield _Planned(named, reach_target(own.namespace, container.resolver, target), own.young)
+
+    def _local_ports(self, container: Container) -> Iterator[_Planned]:
+        namespace = container.endpoints[0].namespace
+        for port in container.published:
+            outer = [self._settings.own.address] if port.address == ANY else []
+            for address in filter(None, (*outer, LOOPBACK.get(port.address, port.address))):
+                measurement = local_port(address, port.port, namespace, partial(self._proxies.target, port))
+                yield _Planned(self._to_port(port, address), measurement, port.young)
+
+    def _remote_ports(self, others: Mapping[str, Listing]) -> Iterator[_Planned]:
+        """Those of the next host in the ring. Other addresses than its own may mean this host, too."""
+        for host in self._outside[:1]:
+            for port in others.get(host.name, Listing()).published:
+                if port.address in (ANY, host.address):
+                    subject = self._to_port(port, host.address)
+                    yield _Planned(subject, remote_port(host.address, port.port), port.young)
+
+    def _to_port(self, port: Published, address: str) -> Result:
+        return _aimed(
+            Result(PORTS, source_host=self._settings.host, source_id=f"{address}:{port.port}"), port
+        )
+
+
+def _subject(kind: str, source: Endpoint) -> Result:
+    return Result(kind, source_host=source.host, source=source.container, source_id=source.id)
+
+
+def _aimed(subject: Result, target: Endpoint | Published) -> Result:
+    return subject._replace(target_host=target.host, target=target.container, target_id=target.id)

@@ -1,0 +1,245 @@
+"""Sends probes from many network namespaces at once: SYNs, pings and DNS queries.
+
+Kernels answer SYNs and pings, and the sender's kernel resets a connection when the answer comes. So no
+application accepts one, and no image needs a tool.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import socket
+import struct
+from collections import Counter
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+from .capture import ICMP, TCP, load_payload, mask, number_at, one_of, raw_socket
+from .dns import HEADER, RECURSE, addresses_in, query
+from .loop import Loop
+from .namespaces import inside
+from .packets import IPV4_HEADER, echo_request, ip_payload
+from .ping import ECHO_REPLY, SMALL
+from .sockets import IP_MTU_DISCOVER, IP_PMTUDISC_PROBE, family_of, payloads, received
+from .syn_probe import CLOSED, OPEN, RST, SYN, syn
+from .syn_watch import RUN_BITS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+TRIES = (0.0, 0.2, 0.5)
+"""When a probe is sent, as shares of the time that it waits."""
+SECONDS = 1.5
+REPLY = "reply"
+IP_MTU, TRUNCATED = 14, 2
+RCODES = {0: "no address", 2: "SERVFAIL", 3: "NXDOMAIN", 5: "REFUSED"}
+MOST_NAMESPACES, MOST_IN_ONE = 100, 100
+"""Of one batch. A process may have only 1024 files, and a longer burst overflows the resolver's socket."""
+
+
+class Probe(NamedTuple):
+    """A SYN to ``port``; a ping without one; a DNS query if it has a ``name``.
+
+    ``full``: as large as the route allows, and never fragmented. ``watch`` are namespaces in which its
+    arrival is noticed. ``sequence`` is that of the SYN, 0 for any.
+    """
+
+    namespace: str
+    address: str
+    port: int = 0
+    name: str = ""
+    full: bool = False
+    watch: tuple[str, ...] = ()
+    sequence: int = 0
+
+
+class Answer:
+    """``kind`` is `OPEN`, `CLOSED`, `REPLY`, or "" for none. ``error`` says why the probe could not be sent,
+    or why a reply has no ``addresses``. It left from the address ``source`` with ``size`` bytes, and
+    ``arrived`` in these of the watched namespaces."""
+
+    def __init__(self) -> None:
+        self.kind = self.error = self.source = ""
+        self.size = 0
+        self.addresses: list[str] = []
+        self.truncated = False
+        self.arrived: set[str] = set()
+
+
+def send(probes: Iterable[Probe], seconds: float = SECONDS) -> dict[Probe, Answer]:
+    """Equal probes are sent once."""
+    answers = {probe: Answer() for probe in probes}
+    for batch in batches(answers):
+        with contextlib.ExitStack() as sockets:
+            _Batch({probe: answers[probe] for probe in batch}, sockets).run(seconds)
+    return answers
+
+
+def batches(probes: Iterable[Probe]) -> Iterator[list[Probe]]:
+    waiting = list(probes)
+    while waiting:
+        batch, later = [], []
+        load: Counter[str] = Counter()
+        for probe in waiting:
+            full = len(load) >= MOST_NAMESPACES and probe.namespace not in load
+            if full or load[probe.namespace] >= MOST_IN_ONE:
+                later.append(probe)
+            else:
+                batch.append(probe)
+                load[probe.namespace] += 1
+        yield batch
+        waiting = later
+
+
+def route(address: str) -> tuple[str, int]:
+    """The source address and the MTU with which this namespace sends to an address. Raises `OSError`."""
+    with socket.socket(family_of(address), socket.SOCK_DGRAM) as sock:
+        sock.connect((address, 9))
+        mtu = sock.getsockopt(socket.IPPROTO_IP, IP_MTU) if sock.family == socket.AF_INET else 0
+        return sock.getsockname()[0], mtu
+
+
+def _why(error: OSError) -> str:
+    return (error.strerror or str(error)).lower()
+
+
+class _Batch:
+    """Sockets live only as long as a batch: one that stays open keeps a container's namespace alive."""
+
+    def __init__(self, answers: dict[Probe, Answer], sockets: contextlib.ExitStack) -> None:
+        self._answers, self._sockets, self._loop = answers, sockets, Loop()
+        self._run = int.from_bytes(os.urandom(4), "big") & RUN_BITS
+        self._numbered = list(answers)
+        self._unanswered: dict[Probe, Callable[[], object]] = {}
+        self._watchers: list[tuple[str, socket.socket]] = []
+
+    def run(self, seconds: float) -> None:
+        by_namespace: dict[str, dict[int, Probe]] = {}
+        for number, probe in enumerate(self._numbered):
+            by_namespace.setdefault(probe.namespace, {})[number] = probe
+        for path, probes in by_namespace.items():
+            try:
+                with inside(path):
+                    self._open_syns({n: p for n, p in probes.items() if p.port and not p.name})
+                    self._open_pings({n: p for n, p in probes.items() if not p.port})
+                    self._open_queries({n: p for n, p in probes.items() if p.name})
+            except OSError as e:
+                for probe in probes.values():
+                    self._fail(probe, f"no socket in its network namespace: {_why(e)}")
+        ours = load_payload(13, 1) + one_of(SYN) + load_payload(4) + mask(RUN_BITS) + one_of(self._run)
+        for path, family in {(path, family_of(p.address)) for p in self._answers for path in p.watch}:
+            with contextlib.suppress(OSError), inside(path):
+                self._watchers.append((path, self._keep(raw_socket(family, TCP, ours))))
+        for share in TRIES:
+            self._loop.after(share * seconds, self._send)
+        self._loop.after(seconds, self._loop.stop)
+        self._loop.run()
+        for path, watcher in self._watchers:
+            for header in payloads(watcher):
+                if (number := number_at(header, 4, 4) - self._run) < len(self._numbered):
+                    self._answers[self._numbered[number]].arrived.add(path)
+
+    def _keep(self, sock: socket.socket) -> socket.socket:
+        sock.setblocking(False)
+        return self._sockets.enter_context(sock)
+
+    def _send(self) -> None:
+        for probe, transmit in list(self._unanswered.items()):
+            try:
+                transmit()
+            except OSError as e:
+                self._answers[probe].error = _why(e)
+        if not self._unanswered:
+            self._loop.stop()
+
+    def _fail(self, probe: Probe, why: str) -> None:
+        self._answers[probe].error = why
+        self._unanswered.pop(probe, None)
+
+    def _answer(self, probe: Probe | None, kind: str) -> Answer | None:
+        """Note the first answer to a probe."""
+        if probe is None or not self._unanswered.pop(probe, None):
+            return None
+        answer = self._answers[probe]
+        answer.kind, answer.error = kind, ""
+        if not self._unanswered:
+            self._loop.stop()
+        return answer
+
+    def _routed(self, probes: dict[int, Probe]) -> Iterator[tuple[int, Probe, Answer]]:
+        for number, probe in probes.items():
+            answer = self._answers[probe]
+            try:
+                answer.source, mtu = route(probe.address)
+            except OSError as e:
+                self._fail(probe, _why(e))
+            else:
+                answer.size = mtu if probe.full else 0
+                yield number, probe, answer
+
+    def _open_syns(self, probes: dict[int, Probe]) -> None:
+        for family in {family_of(probe.address) for probe in probes.values()}:
+            ports: list[int] = []
+            packets: dict[Probe, bytes] = {}
+            by_ends: dict[tuple[str, int, int], Probe] = {}
+            of_family = {n: p for n, p in probes.items() if family_of(p.address) == family}
+            for number, probe, answer in self._routed(of_family):
+                target = probe.address, probe.port
+                if not (port := next((port for port in ports if (*target, port) not in by_ends), 0)):
+                    # A bound port belongs to no real connection, which the probe would disturb.
+                    held = self._keep(socket.socket(family))
+                    held.bind(("", 0))
+                    ports.append(port := held.getsockname()[1])
+                by_ends[(*target, port)] = probe
+                sequence = probe.sequence or self._run + number
+                packets[probe] = syn((answer.source, port), target, sequence, answer.size - IPV4_HEADER)
+            raw = self._keep(raw_socket(family, TCP, load_payload(2, 2) + one_of(*ports)))
+            if family == socket.AF_INET:
+                raw.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
+            self._loop.on_readable(raw, partial(self._read_syns, raw, by_ends))
+            self._unanswered.update({p: partial(raw.sendto, packets[p], (p.address, 0)) for p in packets})
+
+    def _read_syns(self, raw: socket.socket, by_ends: dict[tuple[str, int, int], Probe]) -> None:
+        for packet, (sender, *_) in received(raw):
+            header = ip_payload(packet) if raw.family == socket.AF_INET else packet
+            # A bare ACK is of an old connection with these ports. The kernel resets that for the next try.
+            if (flags := number_at(header, 13, 1)) & (SYN | RST):
+                ends = sender, number_at(header, 0, 2), number_at(header, 2, 2)
+                self._answer(by_ends.get(ends), OPEN if flags & SYN else CLOSED)
+
+    def _open_pings(self, probes: dict[int, Probe]) -> None:
+        if not probes:
+            return
+        tests = load_payload(0, 1) + one_of(ECHO_REPLY) + load_payload(8) + one_of(self._run)
+        raw = self._keep(raw_socket(socket.AF_INET, ICMP, tests))
+        for number, probe, _ in self._routed(probes):
+            packet = echo_request(struct.pack("!HI", number, self._run), SMALL)
+            self._unanswered[probe] = partial(raw.sendto, packet, (probe.address, 0))
+
+        def read() -> None:
+            for message in payloads(raw):
+                self._answer(probes.get(number_at(message, 6, 2)), REPLY)
+
+        self._loop.on_readable(raw, read)
+
+    def _open_queries(self, probes: dict[int, Probe]) -> None:
+        for server in {(probe.address, probe.port) for probe in probes.values()}:
+            asked = {n: probe for n, probe in probes.items() if (probe.address, probe.port) == server}
+            sock = self._keep(socket.socket(family_of(server[0]), socket.SOCK_DGRAM))
+            if code := sock.connect_ex(server):
+                for probe in asked.values():
+                    self._fail(probe, os.strerror(code).lower())
+                continue
+            self._loop.on_readable(sock, partial(self._read_queries, sock, asked))
+            for number, probe in asked.items():
+                self._unanswered[probe] = partial(sock.send, query(number, probe.name, RECURSE))
+
+    def _read_queries(self, sock: socket.socket, asked: dict[int, Probe]) -> None:
+        if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == errno.ECONNREFUSED:
+            for probe in self._unanswered.keys() & asked.values():
+                self._answers[probe].error = "connection refused"
+        for reply, _ in received(sock):
+            if len(reply) >= HEADER and (answer := self._answer(asked.get(number_at(reply, 0, 2)), REPLY)):
+                answer.addresses, answer.truncated = addresses_in(reply), bool(reply[2] & TRUNCATED)
+                answer.error = "" if answer.addresses else RCODES.get(reply[3] & 15, "an error")

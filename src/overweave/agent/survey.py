@@ -1,0 +1,265 @@
+"""Finds the running containers on networks that span the fleet, and what to expect of each."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import socket
+import stat
+import time
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from .dns import RESOLVER
+from .listeners import ANY, listeners
+from .namespaces import inside
+from .records import PROBE_LABEL, Endpoint, Listing, Published, is_ip, parse
+from .sender import Probe, route, send
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+SOCKET = "/var/run/docker.sock"
+ENGINE_SECONDS = 4
+YOUNG_SECONDS = 15
+MOST_PORTS = 3
+"""So many of a container's listening ports are probed."""
+RESOLV_CONF_BYTES = 1 << 16
+TASK_LABEL = "com.docker.swarm.task.id"
+GENERATED_NAME = re.compile(r"[a-z]+_[a-z]+\d?")
+OWN_KERNEL = re.compile(r"runsc|gvisor|kata")
+"""Runtimes whose containers don't use the host's network stack, so that no probe can be sent from them."""
+UNROUTED = "192.0.2.1"
+"""An address for documentation, which only a default route covers. Nothing is sent to it."""
+
+
+class EngineError(Exception):
+    """The engine does not answer, or not as its API documents."""
+
+
+class Container(NamedTuple):
+    """``resolver`` is the first name server of its resolv.conf. ``egress``: its host routes it to the
+    outside."""
+
+    endpoints: tuple[Endpoint, ...]
+    published: tuple[Published, ...]
+    resolver: str
+    egress: bool
+
+
+class Survey(NamedTuple):
+    """``skipped`` are containers that are not probed, each with the reason. ``on_mesh`` counts those that
+    publish ports through a swarm's routing mesh."""
+
+    containers: tuple[Container, ...] = ()
+    skipped: tuple[tuple[str, str], ...] = ()
+    on_mesh: int = 0
+
+    @property
+    def listing(self) -> Listing:
+        return Listing(
+            tuple(endpoint for container in self.containers for endpoint in container.endpoints),
+            tuple(port for container in self.containers for port in container.published),
+        )
+
+
+class _Network(NamedTuple):
+    spans: bool
+    routed_by_host: bool
+    bypasses_host: bool
+    ingress: bool
+
+
+class _Inspected(NamedTuple):
+    """What stays the same for as long as a container has the same name and endpoints."""
+
+    container: Container
+    pid: int
+    started: float
+    resolv_conf: str
+    exposed: frozenset[int]
+    is_task: bool
+    own_kernel: bool
+    on_mesh: bool
+
+
+def get(path: str) -> Any:
+    """Ask the engine; None if it has no such thing. Raises `EngineError`."""
+    try:
+        with socket.socket(socket.AF_UNIX) as sock, sock.makefile("rb") as stream:
+            sock.settimeout(ENGINE_SECONDS)
+            sock.connect(SOCKET)
+            # With HTTP/1.0, the body is not chunked, and ends with the connection.
+            sock.sendall(f"GET {path} HTTP/1.0\r\nHost: docker\r\n\r\n".encode())
+            head, _, body = stream.read().partition(b"\r\n\r\n")
+        status = head[9:12].decode(errors="replace")
+        if status not in ("200", "404"):
+            raise EngineError(f"the engine answers {status or 'nothing'} to GET {path}")
+        return parse(body) if status == "200" else None
+    except (OSError, ValueError) as e:
+        raise EngineError(f"the engine does not answer: {getattr(e, 'strerror', None) or e}") from e
+
+
+class Surveyor:
+    """Inspects each container and network once, so that a survey of the same containers is one request."""
+
+    def __init__(self, host: str, label: str = "") -> None:
+        """``label``: only containers that have it."""
+        self._host, self._label = host, label
+        self._inspected: dict[tuple[str, ...], _Inspected | None] = {}
+        self._networks: dict[str, _Network] = {}
+
+    def survey(self) -> Survey:
+        """Raises `EngineError`."""
+        try:
+            return self._survey(get("/containers/json"))
+        except (LookupError, TypeError, AttributeError, ValueError) as e:
+            raise EngineError(f"the engine's answer makes no sense: {type(e).__name__}: {e}") from e
+
+    def _survey(self, listed: list[Any]) -> Survey:
+        known, self._inspected = self._inspected, {}
+        running, skipped = [], []
+        for entry in listed:
+            labels = entry.get("Labels") or {}
+            if PROBE_LABEL in labels or (self._label and self._label not in labels):
+                continue
+            attached = ((entry.get("NetworkSettings") or {}).get("Networks") or {}).values()
+            key = (entry["Id"], *entry["Names"], *sorted(endpoint["EndpointID"] for endpoint in attached))
+            self._inspected[key] = one = known[key] if key in known else self._inspect(entry["Id"], attached)
+            # An engine lists a container as running until it has taken its network down.
+            if one is None or not os.path.exists(f"/proc/{one.pid}"):
+                continue
+            name = one.container.endpoints[0].container
+            if entry["State"] == "paused" or one.own_kernel:
+                skipped.append((name, "it has its own kernel" if one.own_kernel else "it is paused"))
+            else:
+                running.append(one)
+        if len(self._networks) > 2 * len(listed) + 100:
+            self._networks.clear()
+        running.sort(key=lambda one: one.container.endpoints[0].container)
+        unnamed = _inactive_tasks(running)
+        containers = tuple(_current(one, unnamed) for one in running)
+        return Survey(containers, tuple(skipped), sum(one.on_mesh for one in running))
+
+    def _network(self, network_id: str) -> _Network:
+        if network_id not in self._networks:
+            raw = get(f"/networks/{network_id}") or {}
+            driver, is_open = raw.get("Driver"), not raw.get("Internal")
+            self._networks[network_id] = _Network(
+                spans=driver == "overlay" and not raw.get("Ingress"),
+                routed_by_host=driver in ("overlay", "bridge") and is_open,
+                bypasses_host=driver in ("macvlan", "ipvlan") and is_open,
+                ingress=bool(raw.get("Ingress")),
+            )
+        return self._networks[network_id]
+
+    def _inspect(self, container_id: str, attached: Iterable[Any]) -> _Inspected | None:
+        """None for a container that is gone, or on no network that spans the fleet."""
+        if not any(self._network(e["NetworkID"]).spans for e in attached if e["EndpointID"]):
+            return None
+        raw = get(f"/containers/{container_id}/json")
+        if not raw or not raw["State"]["Running"]:
+            return None
+        settings, name = raw["NetworkSettings"], raw["Name"].lstrip("/")
+        joined = {network: e for network, e in sorted(settings["Networks"].items()) if e["EndpointID"]}
+        networks = {network: self._network(e["NetworkID"]) for network, e in joined.items()}
+        endpoints = tuple(
+            Endpoint(
+                e["EndpointID"][:12],
+                self._host,
+                name,
+                settings["SandboxKey"],
+                network,
+                e["NetworkID"],
+                e["IPAddress"],
+                dns_name(name, container_id, network, knows_all_names="DNSNames" in e),
+            )
+            for network, e in joined.items()
+            if networks[network].spans and e["IPAddress"]
+        )
+        if not endpoints:
+            return None
+        kinds, exposed = networks.values(), (settings["Ports"] or {}).items()
+        egress = any(n.routed_by_host for n in kinds) and not any(n.bypasses_host for n in kinds)
+        ports = {int(key[:-4]): bindings or () for key, bindings in exposed if key.endswith("/tcp")}
+        return _Inspected(
+            Container(endpoints, tuple(_published(endpoints[0], ports)), "", egress),
+            raw["State"]["Pid"],
+            datetime.fromisoformat(raw["State"]["StartedAt"][:19] + "+00:00").timestamp(),
+            raw["ResolvConfPath"],
+            frozenset(ports),
+            TASK_LABEL in (raw["Config"]["Labels"] or ()),
+            bool(OWN_KERNEL.search(raw["HostConfig"].get("Runtime") or "")),
+            any(n.ingress for n in kinds),
+        )
+
+
+def dns_name(name: str, container_id: str, network: str, *, knows_all_names: bool) -> str:
+    """What to resolve for a container. With its network behind it, no container elsewhere can hide it.
+
+    Before Docker 25, a container whose name the engine has made up is known only by its short id.
+    """
+    if not knows_all_names and GENERATED_NAME.fullmatch(name):
+        name = container_id[:12]
+    choices = (f"{name}.{network}", name)
+    return next((n for n in choices if len(n) < 254 and re.fullmatch(r"([\w-]{1,63}\.)+", f"{n}.")), "")
+
+
+def _published(own: Endpoint, ports: dict[int, Any]) -> Iterator[Published]:
+    """The engine maps ports to the interface that has the container's default route."""
+    inner = ""
+    if any(ports.values()):
+        with contextlib.suppress(OSError), inside(own.namespace):
+            inner = route(UNROUTED)[0]
+    for inner_port, bindings in sorted(ports.items()):
+        bound = {(at["HostIp"] or ANY, int(at["HostPort"])) for at in bindings if at["HostPort"]}
+        for address, port in sorted(bound):
+            if address != "::" or all(other != ANY for other, _ in bound):
+                yield Published(own.id, own.host, own.container, address, port, inner, inner_port)
+
+
+def _inactive_tasks(running: Iterable[_Inspected]) -> set[str]:
+    """The endpoints of tasks that their own engine does not resolve. A swarm publishes the name of a task
+    only when it is healthy, and withdraws it before the task stops."""
+    asked = {
+        endpoint: Probe(endpoint.namespace, *RESOLVER, endpoint.name)
+        for one in running
+        for endpoint in one.container.endpoints
+        if one.is_task and endpoint.name
+    }
+    answers = send(asked.values(), 0.5)
+    return {endpoint.id for endpoint, probe in asked.items() if not answers[probe].addresses}
+
+
+def _current(one: _Inspected, unnamed: set[str]) -> Container:
+    listening: list[tuple[str, int]] = []
+    with contextlib.suppress(OSError), inside(one.container.endpoints[0].namespace):
+        listening = listeners()
+    young = abs(time.time() - one.started) < YOUNG_SECONDS
+
+    def current(endpoint: Endpoint) -> Endpoint:
+        ports = {port for address, port in listening if address in (ANY, endpoint.address)}
+        first = tuple(sorted(ports, key=lambda port: (port not in one.exposed, port))[:MOST_PORTS])
+        name = "" if endpoint.id in unnamed else endpoint.name
+        return endpoint._replace(name=name, ports=first, young=young)
+
+    return one.container._replace(
+        endpoints=tuple(map(current, one.container.endpoints)),
+        published=tuple(port._replace(young=young) for port in one.container.published),
+        resolver=first_name_server(_read(one.resolv_conf)),
+    )
+
+
+def _read(path: str) -> bytes:
+    """The container can write this file, and a user may have mounted anything in its place."""
+    with contextlib.suppress(OSError), open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+        if stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+            return file.read(RESOLV_CONF_BYTES)
+    return f"nameserver {RESOLVER[0]}".encode()
+
+
+def first_name_server(resolv_conf: bytes) -> str:
+    """As the C library reads the file: without a valid line, it asks the container itself."""
+    named = re.findall(rb"^nameserver[ \t]+([^\s#;]+)", resolv_conf, re.MULTILINE)
+    return next(filter(is_ip, (server.decode("ascii", "replace") for server in named)), "127.0.0.1")
