@@ -1,0 +1,147 @@
+"""What a monitor knows after a round: its verdict, its metrics and the lines for the journal. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from .records import (
+    FAILED,
+    KINDS,
+    NAMES,
+    NO_PEER,
+    PASSED,
+    PEERS,
+    REMOTE_PORT,
+    STATES,
+    SUSPECT,
+    Result,
+    decode,
+)
+from .rounds import identity
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+MOST_FAILURES, MOST_SERIES, MOST_LINES = 200, 20, 10
+"""How many failures the state keeps, the metrics name, and the journal gets in a round."""
+STALE_SECONDS = 30
+STARTING, STOPPED, HANGS = "it is starting", "it is stopped", "it has not finished a round in time"
+ERROR, WARNING, NOTICE = "<3>", "<4>", "<5>"
+"""systemd takes these prefixes for a line's priority."""
+METRICS = {
+    "healthy": "1 if every probe of the last round passed, and that round is recent",
+    "containers": "Containers that were probed in the last round",
+    "probes": "Probes of the last round, by what they measure and by their result",
+    "probe_failed": f"1 for each of the first {MOST_SERIES} probes that failed",
+    "ports_closed": "Published ports of the next host that don't answer this host; a firewall may intend it",
+    "round_seconds": "How long the last round took",
+    "round_timestamp_seconds": "When the last round ended",
+}
+
+
+class State(NamedTuple):
+    """``why`` says why the host is not healthy, "" if it is. ``counts`` are the probes by kind and state.
+    ``closed`` counts ports that don't answer from here. ``peers`` has the time when each host was last
+    probed, and whether all passed. ``failures`` are the first results that failed or are accepted."""
+
+    host: str
+    why: str = STARTING
+    time: float = 0.0
+    seconds: float = 0.0
+    containers: int = 0
+    closed: int = 0
+    counts: tuple[tuple[str, str, int], ...] = ()
+    peers: tuple[tuple[str, float, bool], ...] = ()
+    failures: tuple[Result, ...] = ()
+
+    @classmethod
+    def decode(cls, value: Any) -> State:
+        """Raises `ValueError`."""
+        try:
+            host, why, time, seconds, containers, closed, counts, peers, failures = value
+            return cls(
+                *(str(host), str(why), float(time), float(seconds), int(containers), int(closed)),
+                tuple((str(kind), str(state), int(count)) for kind, state, count in counts),
+                tuple((str(peer), float(when), bool(ok)) for peer, when, ok in peers),
+                decode(Result, failures),
+            )
+        except (TypeError, OverflowError) as e:
+            raise ValueError(f"this is no state of a monitor: {e}") from None
+
+    def at(self, now: float) -> State:
+        """An old verdict is none."""
+        return self._replace(why=HANGS) if self.time and now - self.time > STALE_SECONDS else self
+
+    def after(self, results: Sequence[Result], containers: int, now: float, seconds: float) -> State:
+        # Only `fab check` can tell a firewall that closes a port from a fault: it reads the rules.
+        closed = sum(r.check == REMOTE_PORT and r.state == FAILED for r in results)
+        counted = [r for r in results if r.check != REMOTE_PORT or not r.problem]
+        if failed := sum(result.state == FAILED for result in counted):
+            why = f"{failed} of {len(counted)} probes failed"
+        else:
+            # One fault may show as another failure next, which has yet to last.
+            why = self.why if any(result.state == SUSPECT for result in counted) else ""
+        between = [r for r in counted if r.kind in (PEERS, NAMES) or r.check == NO_PEER]
+        red = {result.target_host for result in between if result.state == FAILED}
+        peers = {peer: (peer, when, ok) for peer, when, ok in self.peers}
+        peers.update({r.target_host: (r.target_host, now, r.target_host not in red) for r in between})
+        kept = [result for result in results if result.state not in (PASSED, SUSPECT)]
+        kept.sort(key=lambda result: (result.check == REMOTE_PORT, result.state != FAILED))
+        counts = Counter((result.kind, result.state) for result in counted)
+        return State(
+            *(self.host, why, now, seconds, containers, closed),
+            tuple((kind, state, counts[kind, state]) for kind in KINDS for state in STATES),
+            tuple(peers.values()),
+            tuple(kept[:MOST_FAILURES]),
+        )
+
+
+def changes(before: State, after: State) -> Iterator[str]:
+    """The journal's lines, each with its priority."""
+    old, new = ({identity(r): r for r in state.failures if r.state == FAILED} for state in (before, after))
+    begun, ended = [new[k] for k in new if k not in old], [old[k] for k in old if k not in new]
+    for result in begun[:MOST_LINES]:
+        word = f"{WARNING}closed" if result.check == REMOTE_PORT else f"{ERROR}failed"
+        yield f"{word}: {result.check}: {_printable(result.line)}"
+    if begun[MOST_LINES:]:
+        yield f"{ERROR}failed: {len(begun) - MOST_LINES} more"
+    for result in ended[:MOST_LINES]:
+        yield f"{NOTICE}ended: {result.check}: {_printable(result.direction)}"
+    if ended[MOST_LINES:]:
+        yield f"{NOTICE}ended: {len(ended) - MOST_LINES} more"
+    if after.why and before.why in ("", STARTING) and after.why != before.why:
+        yield f"{NOTICE if after.why == STOPPED else ERROR}NOT healthy: {after.why}"
+    elif before.why and not after.why:
+        yield f"{NOTICE}healthy"
+
+
+def _printable(text: str) -> str:
+    return "".join(character if character.isprintable() else "?" for character in text[:500])
+
+
+def metrics(state: State) -> str:
+    """In Prometheus' text format. Their number depends neither on the containers nor on the fleet."""
+    failed = (r for r in state.failures if r.state == FAILED and r.check != REMOTE_PORT)
+    named = dict.fromkeys((r.check, r.network, r.source, r.target_host, r.target) for r in failed)
+    labels = ("check", "network", "container", "target_host", "target")
+    series: dict[str, Iterable[tuple[Iterable[tuple[str, str]], float]]] = {
+        "healthy": [((), int(not state.why))],
+        "containers": [((), state.containers)],
+        "probes": [((("kind", kind), ("result", result)), count) for kind, result, count in state.counts],
+        "probe_failed": [(zip(labels, values), 1) for values in list(named)[:MOST_SERIES]],
+        "ports_closed": [((), state.closed)],
+        "round_seconds": [((), round(state.seconds, 3))],
+        "round_timestamp_seconds": [((), round(state.time, 3))],
+    }
+    lines = []
+    for name, samples in series.items():
+        lines += [f"# HELP overweave_{name} {METRICS[name]}.", f"# TYPE overweave_{name} gauge"]
+        for more, value in samples:
+            pairs = ",".join(f'{key}="{_escaped(text)}"' for key, text in (("host", state.host), *more))
+            lines.append(f"overweave_{name}{{{pairs}}} {value}")
+    return "\n".join(lines) + "\n"
+
+
+def _escaped(text: str) -> str:
+    return _printable(text).replace("\\", "\\\\").replace('"', '\\"')

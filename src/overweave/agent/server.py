@@ -1,0 +1,78 @@
+"""Answers short requests at a TCP port. No client can make it wait, or use more than a little memory."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+from functools import partial
+
+from .loop import BURST, Loop
+from .sockets import family_of
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+MOST_CLIENTS, MOST_BYTES, MOST_SECONDS = 32, 8192, 5.0
+"""Limits: clients at once, the size of a request, and the life of a connection."""
+IP_FREEBIND = 15
+
+
+class Server:
+    def __init__(self, loop: Loop, address: str, port: int, answer: Callable[[bytes], bytes | None]) -> None:
+        """``answer`` gets what a client has sent so far, and returns None while that is incomplete. Raises
+        `OSError` if the port is taken."""
+        self._loop, self._answer = loop, answer
+        self._clients: dict[socket.socket, bytes] = {}
+        self.socket = socket.socket(family_of(address))
+        self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        # At boot, the address may come later.
+        self.socket.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, 1)
+        self.socket.bind((address, port))
+        self.socket.listen(128)
+        self.socket.setblocking(False)
+        loop.on_readable(self.socket, self._accept)
+
+    def _accept(self) -> None:
+        for _ in range(BURST):
+            try:
+                client, _ = self.socket.accept()
+            except OSError:
+                return
+            client.setblocking(False)
+            # The oldest makes room. If the newest were refused, idle clients could lock all others out.
+            if len(self._clients) >= MOST_CLIENTS:
+                self._close(next(iter(self._clients)))
+            self._clients[client] = b""
+            self._loop.on_readable(client, partial(self._read, client))
+            self._loop.after(MOST_SECONDS, partial(self._close, client))
+            self._read(client)
+
+    def _read(self, client: socket.socket) -> None:
+        try:
+            chunk = client.recv(MOST_BYTES + 1)
+        except BlockingIOError:
+            return
+        except OSError:
+            chunk = b""
+        request = self._clients[client] = self._clients[client] + chunk
+        if not chunk or len(request) > MOST_BYTES:
+            self._close(client)
+        elif (answer := self._answer(request)) is not None:
+            self._clients[client] = answer
+            self._loop.on_readable(client, None)
+            self._loop.on_writable(client, partial(self._write, client))
+            self._write(client)
+
+    def _write(self, client: socket.socket) -> None:
+        try:
+            with contextlib.suppress(BlockingIOError):
+                self._clients[client] = self._clients[client][client.send(self._clients[client]) :]
+        except OSError:
+            self._clients[client] = b""
+        if not self._clients[client]:
+            self._close(client)
+
+    def _close(self, client: socket.socket) -> None:
+        if self._clients.pop(client, None) is not None:
+            self._loop.close(client)
