@@ -32,7 +32,7 @@ from .session import confirm, confirmed, show
 UNASKED = "what needs a yes was not changed"
 
 
-@cluster_task(section=Section.START, featured=4, read_only=True)
+@cluster_task(section=Section.START, featured=5, read_only=True)
 def doctor(c: FleetContext, options: Options = CHECKING) -> None:
     """
     Find what is wrong with networks in use.

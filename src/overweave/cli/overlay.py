@@ -34,7 +34,7 @@ VALIDATING = CHECKING_NETWORK.plus(*PROOF)
 
 @cluster_task(
     section=Section.START,
-    featured=2,
+    featured=3,
     help={
         "yes": "don't ask before containers stop",
         "timeline": "draw where the time went into this file, as SVG",
@@ -136,7 +136,7 @@ def end_with(matrix: Matrix, progress: Progress, left_out: str = "") -> None:
     exit_unless(not matrix.failed)
 
 
-@cluster_task(section=Section.START, featured=1, read_only=True)
+@cluster_task(section=Section.START, featured=2, read_only=True)
 def preflight(c: FleetContext, options: Options = PLANNING) -> None:
     """
     Find what would break a deployment.
@@ -157,7 +157,7 @@ def preflight(c: FleetContext, options: Options = PLANNING) -> None:
             raise Exit(code=Refused.exit_code)
 
 
-@cluster_task(section=Section.START, featured=3, read_only=True)
+@cluster_task(section=Section.START, featured=4, read_only=True)
 def validate_overlay(
     c: FleetContext,
     options: Options = VALIDATING,

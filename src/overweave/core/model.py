@@ -11,6 +11,9 @@ from functools import cached_property
 from ipaddress import IPv4Network
 from pathlib import Path
 
+from overweave.agent.records import PROBE_LABEL as PROBE_LABEL
+from overweave.agent.records import Accept, Target
+
 from .declared_networks import WantedNetwork
 from .frozen import frozen
 from .image_names import listed_name
@@ -19,7 +22,6 @@ MTU_OPTION = "com.docker.network.driver.mtu"
 ENCRYPTED = "encrypted"
 VNIS_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 """Options of an overlay. Engines in a swarm add the last one themselves."""
-PROBE_LABEL = "io.overweave.probe"
 SPEC_LABEL = "io.overweave.spec"
 ANCHOR_LABEL = "io.overweave.anchor"
 """Labels of Overweave's containers: the run of a probe, the digest of the spec, and the network of an anchor.
@@ -253,6 +255,14 @@ class Images:
 
 
 @frozen
+class Check:
+    """``egress``: what every container must reach outside, besides another host."""
+
+    egress: tuple[Target, ...] = ()
+    accept: tuple[Accept, ...] = ()
+
+
+@frozen
 class Fleet:
     """The hosts in their given order, and their wanted state. ``networks`` are those besides the overlay;
     None if the inventory has no such list. ``tunnel``: None for an overlay whose packets are not encrypted
@@ -266,6 +276,7 @@ class Fleet:
     swarm: Swarm = field(default_factory=Swarm)
     networks: tuple[WantedNetwork, ...] | None = None
     tunnel: Tunnel | None = None
+    check: Check = field(default_factory=Check)
 
     @property
     def in_swarm(self) -> bool:

@@ -12,6 +12,7 @@ from overweave.core.errors import InventoryError
 from overweave.core.model import CONSUL, ENCRYPTED, ETCD, IMAGES, MTU_OPTION, PORTS, SERVICE, SWARM
 from overweave.core.store_versions import of_tag, unfit
 
+from .check import build_check
 from .hosts_option import split_target
 from .networks import only_in_swarm, refuse_unknown, wanted_networks
 from .schema import GivenArchive, GivenHost, GivenInventory, GivenSsh, GivenStore
@@ -43,6 +44,7 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
         backend=wanted.backend,
         swarm=model.Swarm(**dict(wanted.swarm)),
         tunnel=model.Tunnel(wanted.underlay.port, wanted.underlay.subnet) if wanted.underlay else None,
+        check=build_check(wanted.check, tuple(wanted.hosts)),
     )
     if wanted.networks is not None:
         fleet = replace(fleet, networks=wanted_networks(wanted.networks, fleet))

@@ -14,6 +14,7 @@ from overweave.core.errors import InventoryError
 from overweave.core.model import AUTO, NO_JUMP, Images, Network, Schedule, Store, Swarm, Tunnel
 from overweave.core.printable import one_line
 
+from .check import GivenAccept, GivenCheck
 from .fields import (
     NAME,
     Choice,
@@ -240,6 +241,7 @@ class GivenInventory(Model):
     images: GivenImages = GivenImages()
     networks: dict[Name, GivenNetwork] | None = None
     underlay: Annotated[GivenTunnel, _Underlay] | None = None
+    check: GivenCheck = GivenCheck()
 
 
 def schema() -> dict[str, Any]:
@@ -264,6 +266,8 @@ SECTIONS: dict[str, type[BaseModel]] = {
     "store.backup": GivenSchedule,
     "swarm": GivenSwarm,
     "underlay": GivenTunnel,
+    "check": GivenCheck,
+    "check.accept": GivenAccept,
     "images": GivenImages,
     "images.archives": GivenArchive,
     "networks": GivenNetwork,

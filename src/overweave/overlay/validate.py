@@ -24,8 +24,8 @@ from .network import remove_left_over_probes
 from .session import Session
 
 
-def validate(session: Session, choice: Choice) -> Matrix:
-    """Prove without deploying.
+def validate(session: Session, choice: Choice, facts: FleetFacts | None = None) -> Matrix:
+    """Prove without deploying. ``facts`` are those that the caller has just gathered.
 
     Removes the probes that a killed run has left. If the proof needs new containers, hosts that lack the
     probe's image get it, and lose it afterwards. Before any change, raises what `refuse_one` does, and
@@ -33,7 +33,7 @@ def validate(session: Session, choice: Choice) -> Matrix:
     """
     explain_hanging(session)
     refuse_one(session)
-    facts = gather_facts(session)
+    facts = facts or gather_facts(session)
     with causes_first(session, facts):
         refuse_without_network(session, facts, choice)
     without_probe = running_anchors(facts) | backend_of(facts.fleet).drained(facts)

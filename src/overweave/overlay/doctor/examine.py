@@ -17,6 +17,7 @@ from overweave.overlay.layers import NO_RELAYS, Relays, loses_peers
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.connections import relays_of
 from overweave.remote.facts import live
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 
 from .checks import faults
@@ -25,14 +26,14 @@ from .fault import Checkup, Fault, folded
 from .lower_layers import dead_paths, of_hanging_hosts
 
 
-def examine(session: Session) -> tuple[Checkup, Live]:
+def examine(session: Session, facts: FleetFacts | None = None) -> tuple[Checkup, Live]:
     """Everything that is wrong, and the facts that show it. Changes nothing.
 
     What looks wrong is checked again for as long as its `Fault.moment`, and reported only if it was wrong
-    every time.
+    every time. ``facts`` are those that the caller has just gathered.
     """
     started = session.clock.monotonic()
-    live = gather_all(session)
+    live = gather_all(session, facts)
     # Kernels, firewalls, disks and aliases don't change from one pass to the next.
     machines, aliases = gather_machines(session, live.facts), gather_aliases(session, live)
 
@@ -75,9 +76,9 @@ def lasting(
     return tuple(fault for fault in latest if fault.key in suspects or not _needs_recheck(fault))
 
 
-def gather_all(session: Session, *, quiet: bool = False) -> Live:
+def gather_all(session: Session, facts: FleetFacts | None = None, *, quiet: bool = False) -> Live:
     """All facts about hosts, store, gossip and overlays. Hosts are asked in parallel."""
-    facts = gather_facts(session)
+    facts = facts or gather_facts(session)
     backend = backend_of(session.fleet)
     if not quiet:
         session.progress("", f"inspecting the containers, the FDB and the {backend.noun}'s records")

@@ -101,7 +101,7 @@ def remedy(
             return _firewalld(dropped, first, by_port)
     table = dropped.table
     # The engine moves its jump to the users' chain back to the top, above any rule in FORWARD.
-    chain = DOCKER_USER if _chain_of(dropped) == DOCKER_USER else dropped.chain.name
+    chain = DOCKER_USER if chain_of(dropped) == DOCKER_USER else dropped.chain.name
     return _insert(firewall, (table.tool, table.family, table.name, chain), matches, first.family)
 
 
@@ -174,7 +174,7 @@ def _ufw(match: _Match, *, first: bool) -> Iterator[str]:
 def _firewalld(dropped: Dropped, packet: Packet, matches: Sequence[_Match]) -> str:
     if packet.outgoing or packet.dnat:
         return "see `firewall-cmd --list-all-policies` and `firewall-cmd --direct --get-all-rules`"
-    chain = _chain_of(dropped)
+    chain = chain_of(dropped)
     if chain.endswith("_direct"):
         return "remove the rule that denies it: see `firewall-cmd --direct --get-all-rules`"
     kind, name = _owner(dropped, chain)
@@ -197,7 +197,7 @@ def _by_source(dropped: Dropped, packet: Packet) -> bool:
     return all(_owner(other, "") != _owner(dropped, "") for other in of_stranger)
 
 
-def _chain_of(dropped: Dropped) -> str:
+def chain_of(dropped: Dropped) -> str:
     """The chain whose rule drops the packet, "" if a policy does."""
     chains = dropped.table.chains.values()
     return next((chain.name for chain in chains if any(rule is dropped.rule for rule in chain.rules)), "")

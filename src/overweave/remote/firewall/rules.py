@@ -37,7 +37,7 @@ class Packet:
     ``outgoing``. With ``established`` it is a later one. ``source_port`` is 0 for any free port.
 
     A packet that the host forwards leaves by ``forwarded_to``. With ``dnat``, the engine has replaced its
-    destination by an address that is not known here.
+    destination; an unspecified one (0.0.0.0) is not known.
     """
 
     protocol: str
@@ -91,7 +91,8 @@ class Condition:
             case PacketField.SOURCE:
                 return self._within(int(packet.source))
             case PacketField.DESTINATION:
-                return None if packet.dnat else self._within(int(packet.destination))
+                unknown = packet.dnat and packet.destination.is_unspecified
+                return None if unknown else self._within(int(packet.destination))
             case PacketField.PORT:
                 return self._within(packet.port)
             case PacketField.SOURCE_PORT if packet.source_port:

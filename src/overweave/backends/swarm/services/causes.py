@@ -107,7 +107,10 @@ def _drops_published(
     yield from (
         (drop, packet) for drop in drops(tables, packet) if drop.certain and drop.chain.hook != "input"
     )
-    forwarded = replace(packet, port=to.target or to.port, forwarded_to=to.bridge, dnat=True)
+    unknown = type(packet.destination)(0)
+    forwarded = replace(
+        packet, destination=unknown, port=to.target or to.port, forwarded_to=to.bridge, dnat=True
+    )
     for drop in drops(tables, forwarded):
         # Docker's manual has users match the first port with --ctorigdstport, which is not judged.
         if drop.certain or (drop.rule and str(packet.port) in drop.rule.text.split()):

@@ -1,0 +1,120 @@
+"""Groups failed probes by what they have in common: a container, a host, or a pair of hosts. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+
+from overweave.agent.records import EGRESS, NAMES, PEERS, PORTS, Result
+from overweave.core.findings import Finding, Outage, Severity
+from overweave.core.frozen import frozen
+from overweave.core.grouping import grouped
+from overweave.overlay.layers import Layer, breaks, hosts_of, layer_of
+
+FROM, TO, BOTH = "from", "to", "from and to"
+BELOW = {Layer.ROUTE, Layer.FIREWALL}
+LAYERS = {
+    PEERS: BELOW | {Layer.TUNNEL, Layer.CONTROL, Layer.DATA},
+    NAMES: BELOW | {Layer.TUNNEL, Layer.CONTROL, Layer.NAMES},
+}
+"""Where the cause of a failure on the overlay can be."""
+
+
+@frozen
+class Subject:
+    """The probes in a ``direction`` of a container on a network, or of all containers of a host."""
+
+    direction: str
+    host: str
+    container: str = ""
+    network: str = ""
+
+    def __str__(self) -> str:
+        who = f"{self.container} ({self.host})" if self.container else f"all containers on {self.host}"
+        return f"{self.direction} {who}"
+
+
+@frozen
+class Failure:
+    """Probes of one check that failed together.
+
+    ``subject`` is what none of the probes that passed has; None for those between two hosts. ``cause`` is the
+    finding that probably explains them. ``last_hop`` says how far the first probe got, and ``differences``
+    what its ends have unlike those that work.
+    """
+
+    check: str
+    subject: Subject | None
+    results: tuple[Result, ...]
+    cause: Finding | None = None
+    last_hop: str = ""
+    differences: tuple[str, ...] = ()
+
+    @property
+    def hosts(self) -> tuple[str, ...]:
+        """Those where the fault may be."""
+        return (self.subject.host,) if self.subject else _hosts(self.results[0])
+
+    @property
+    def where(self) -> str:
+        if self.subject:
+            return str(self.subject)
+        return f"between {' and '.join(self.hosts)}" if self.hosts[1:] else f"on {self.hosts[0]}"
+
+
+def subjects(result: Result) -> Iterator[Subject]:
+    ends = {FROM: (result.source_host, result.source), TO: (result.target_host, result.target)}
+    for direction in {EGRESS: (FROM,), PORTS: (TO,)}.get(result.kind, (FROM, TO)):
+        host, container = ends[direction]
+        for way in (direction, *([BOTH] if result.kind == PEERS else [])):
+            yield Subject(way, host, container, result.network)
+            # What passes inside a host says nothing of its paths to the others.
+            if result.kind in (EGRESS, PORTS) or result.source_host != result.target_host:
+                yield Subject(way, host)
+
+
+def failures(failed: Iterable[Result], passed: Iterable[Result]) -> list[Failure]:
+    """A subject without a probe that passed takes its failed ones, the subject with most of them first. So a
+    container is not blamed for having probed a broken one."""
+    groups = grouped(((result.check, _job(result)), result) for result in failed)
+    works = {(_job(result), s) for result in passed for s in subjects(result)} if groups else set()
+    found = []
+    for (check, job), results in groups.items():
+        left = dict.fromkeys(results)
+        blamed = grouped((s, r) for r in results for s in dict.fromkeys(subjects(r)) if (job, s) not in works)
+        for subject in sorted(blamed, key=lambda s: (-len(blamed[s]), not s.container, s.direction == BOTH)):
+            if taken := [result for result in blamed[subject] if result in left]:
+                found.append(Failure(check, subject, tuple(taken)))
+                for result in taken:
+                    del left[result]
+        by_hosts = grouped((_hosts(result), result) for result in left)
+        found += (Failure(check, None, tuple(between)) for between in by_hosts.values())
+    return found
+
+
+def _job(result: Result) -> tuple[str, str]:
+    """Probes that do the same job are compared. A probe of peers passes as one check, and fails as two."""
+    if result.kind == EGRESS:
+        return result.kind, result.target
+    return (result.check if result.kind == PORTS else result.kind), ""
+
+
+def _hosts(result: Result) -> tuple[str, ...]:
+    return tuple(sorted({result.source_host, *([] if result.kind == EGRESS else [result.target_host])}))
+
+
+def with_cause(failure: Failure, findings: Sequence[Finding]) -> Failure:
+    """``findings`` are in the order of their rank. One that names a container of the failure comes first."""
+    kind = failure.results[0].kind
+
+    def fits(finding: Finding) -> bool:
+        near = not finding.host or not set(hosts_of(finding)).isdisjoint(failure.hosts)
+        layer, of_overlay = layer_of(finding.check), bool(breaks(finding) & (Outage.CONTROL | Outage.DATA))
+        if kind not in LAYERS:
+            return near and (finding.check.startswith("kernel") or (layer in BELOW and not of_overlay))
+        return near and layer in LAYERS[kind] and (layer not in BELOW or of_overlay)
+
+    names = {word for r in failure.results for word in (r.source, r.target, r.address) if word}
+    causes = [finding for finding in findings if finding.severity is Severity.ERROR and fits(finding)]
+    causes.sort(key=lambda finding: names.isdisjoint(finding.seen.replace(",", " ").split()))
+    return replace(failure, cause=next(iter(causes), None))

@@ -1,0 +1,107 @@
+"""`fab check`, step by step."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import closing
+from dataclasses import replace
+from functools import partial
+
+from overweave.agent.records import FAILED, LOCAL_PORT, PASSED, REMOTE_PORT, Result
+from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
+from overweave.core.findings import Finding, error
+from overweave.core.not_asked import NotAsked
+from overweave.core.parallel import meanwhile
+from overweave.overlay.doctor.examine import examine
+from overweave.overlay.doctor.silent import with_silent
+from overweave.overlay.gather import gather_facts
+from overweave.overlay.layers import rank
+from overweave.overlay.proof.choice import ISOLATION, OVERLAY_ONLY, Choice
+from overweave.overlay.proof.matrix import Matrix
+from overweave.overlay.session import Session
+from overweave.overlay.validate import validate
+from overweave.remote.facts.fleet import FleetFacts
+
+from .agents import Agents
+from .closed_ports import ClosedPorts
+from .differences import differences
+from .failures import Failure, failures, with_cause
+from .last_hop import last_hops
+from .probes import Probed, probe
+from .verdict import Verdict, accept, of_probes, of_proof
+
+CHOICE = Choice(names=(*OVERLAY_ONLY.names, ISOLATION))
+"""The underlay is measured only if a pair is red."""
+MOST_EXPLAINED = 6
+
+
+def check(session: Session) -> Verdict:
+    started = session.clock.monotonic()
+    facts = gather_facts(session)
+    # The proof comes last: it opens ports in the anchors, and may start containers.
+    measuring = meanwhile(partial(measure, session, facts))
+    checkup, live = examine(session, facts)
+    probed, failed, notes = measuring()
+    missing = session.not_asked or NotAsked(session.fleet.names)
+    found = [fault.finding for fault in with_silent(checkup.faults, missing, session.fleet.control_plane)]
+    proof = _prove(session, live.facts)
+    found += of_proof(proof, found) if isinstance(proof, Matrix) else [proof]
+    findings, accepted = accept(
+        session.fleet.check.accept, sorted((*found, *notes), key=rank), probed.results
+    )
+    return Verdict(
+        missing.hosts,
+        probed,
+        tuple(with_cause(failure, findings) for failure in failed),
+        findings,
+        accepted,
+        proof if isinstance(proof, Matrix) else None,
+        session.clock.monotonic() - started,
+    )
+
+
+def measure(session: Session, facts: FleetFacts) -> tuple[Probed, list[Failure], list[Finding]]:
+    """The probes from all containers, their failures, and findings about what they did not cover."""
+    session.progress("", "probing peers, names, egress and published ports from each container")
+    closed = ClosedPorts(session, facts)
+    with closing(Agents(session)) as agents:
+        probed = probe(session, agents, facts, intended=closed.is_intended)
+        dead = {r.target_id for r in probed.results if r.check == LOCAL_PORT and r.problem}
+        # A container that its own host does not reach needs no second report.
+        results = [
+            r for r in probed.results if r.check != REMOTE_PORT or not r.problem or r.target_id not in dead
+        ]
+        probed = replace(probed, results=tuple(results))
+        failed = (_with_rule(result, closed.rules) for result in results if result.state == FAILED)
+        if found := failures(failed, (result for result in results if result.state == PASSED)):
+            found[:MOST_EXPLAINED] = _explained(session, agents, found[:MOST_EXPLAINED], probed)
+    return probed, found, list(of_probes(probed, closed.rules))
+
+
+def _with_rule(result: Result, rules: Mapping[tuple[str, int], str]) -> Result:
+    rule = rules.get((result.target_id, result.port)) if result.check == REMOTE_PORT else None
+    return result._replace(problem=f"{result.problem}: {rule}") if rule else result
+
+
+def _explained(session: Session, agents: Agents, found: Sequence[Failure], probed: Probed) -> list[Failure]:
+    session.progress("", "following the probes that failed, and comparing their ends with others")
+    endpoints = {endpoint.id: endpoint for endpoint in probed.endpoints}
+    hops = last_hops(agents, [failure.results[0] for failure in found], endpoints)
+    return [
+        replace(failure, last_hop=hops.get(failure.results[0], ""), differences=unlike)
+        for failure, unlike in zip(found, differences(session, found, endpoints), strict=True)
+    ]
+
+
+def _prove(session: Session, facts: FleetFacts) -> Matrix | Finding:
+    """The proof, or why it can't run."""
+    try:
+        return validate(session, CHOICE, facts)
+    except OverweaveError as e:
+        first = e.failures[0] if isinstance(e, FleetError) else e
+        # With one host left, the proof raises why the others were left out.
+        if not isinstance(first, Refused | UsageError) and len(session.hosts) > 1:
+            raise
+        return error(
+            "proof.unmeasured", f"the proof can't run: {first.message}", fix=first.hint, host=first.host
+        )

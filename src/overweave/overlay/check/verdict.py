@@ -1,0 +1,132 @@
+"""The one answer: what the probes, doctor and the proof found, less what the operator accepts. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
+
+from overweave.agent.records import ACCEPTED, NO_TARGET, PASSED, SUSPECT, Accept, Result
+from overweave.core.findings import Finding, Severity, error, note
+from overweave.core.frozen import frozen
+from overweave.core.grouping import grouped
+from overweave.core.printable import one_line
+from overweave.core.wording import counted
+from overweave.overlay.proof.matrix import Matrix
+from overweave.remote.agent import NO_PYTHON
+
+from .failures import Failure
+from .probes import Probed
+
+FIXES = {
+    NO_TARGET: "list an address that containers must reach: `check: {egress: HOST:PORT}` in the inventory"
+}
+
+
+@frozen
+class Accepted:
+    """What a rule of the inventory has accepted: ``findings``, and probes that failed."""
+
+    rule: Accept
+    findings: tuple[Finding, ...]
+    results: tuple[Result, ...]
+
+
+@frozen
+class Verdict:
+    """``hosts`` are all of the fleet, also those that did not answer. ``proof`` is None if it could not run;
+    a finding then says why."""
+
+    hosts: tuple[str, ...]
+    probed: Probed
+    failures: tuple[Failure, ...]
+    findings: tuple[Finding, ...]
+    accepted: tuple[Accepted, ...]
+    proof: Matrix | None
+    seconds: float
+
+    @property
+    def errors(self) -> tuple[Finding, ...]:
+        return tuple(finding for finding in self.findings if finding.severity is Severity.ERROR)
+
+    @property
+    def healthy(self) -> bool:
+        return not (self.failures or self.errors or (self.proof and self.proof.failed))
+
+    @cached_property
+    def counts(self) -> Mapping[tuple[str, str], int]:
+        """The probes by kind and state. A port that a firewall closes is none."""
+        return Counter((r.kind, r.state) for r in self.probed.results if r.state != SUSPECT)
+
+    @property
+    def summary(self) -> str:
+        if self.healthy:
+            passed = sum(count for (_, state), count in self.counts.items() if state == PASSED)
+            where = f"{counted(self.probed.containers, 'container')} on {counted(len(self.hosts), 'host')}"
+            accepted = sum(len(one.findings) + len(one.results) for one in self.accepted)
+            return f"healthy: {passed} probes of {where} passed" + (
+                f", {accepted} accepted" if accepted else ""
+            )
+        failed = sum(len(failure.results) for failure in self.failures)
+        parts = (
+            f"{counted(failed, 'probe')} failed" if failed else "",
+            "the proof is red" if self.proof and self.proof.failed else "",
+            counted(len(self.errors), "error") if self.errors else "",
+        )
+        return f"NOT healthy: {', '.join(filter(None, parts))}"
+
+
+def of_probes(probed: Probed, rules: Mapping[tuple[str, int], str]) -> Iterator[Finding]:
+    """What was not measured, and the ports that a firewall closes. ``rules`` are those that drop these."""
+    for host, why in probed.lost.items():
+        fix = "`fab deploy-overlay` installs it" if why == NO_PYTHON else ""
+        yield error("probes.unmeasured", f"its containers were not probed: {why}", fix=fix, host=host)
+    for one in probed.skipped:
+        yield note("probes.skipped", f"{one.container} was not probed: {one.why}", host=one.host)
+    if probed.on_mesh:
+        seen = f"ports on the routing mesh were not probed, of {counted(probed.on_mesh, 'task')}"
+        yield note("probes.mesh", seen, fix="`fab prove-services --all` tests them")
+    for result in probed.results:
+        if result.state == SUSPECT:
+            rule = rules.get((result.target_id, result.port), "a firewall may intend that")
+            port = f"port {result.port} of {one_line(result.target)}"
+            yield note(
+                result.check, f"{port} is closed to {result.source_host}: {rule}", host=result.target_host
+            )
+
+
+def of_proof(proof: Matrix, known: Iterable[Finding]) -> list[Finding]:
+    """The causes of red pairs that doctor has not found."""
+    seen = {(finding.check, finding.host) for one in known for finding in (one, *one.effects)}
+    return [
+        error(
+            cause.check or f"proof.{cause.rule}",
+            cause.seen if cause.host else f"{cause.where}: {cause.seen}",
+            matters=f"known as {', '.join(cause.issues)}" if cause.issues else "",
+            fix=cause.fix,
+            host=cause.host,
+        ).about(dict.fromkeys(host for pair in cause.pairs for host in pair))
+        for cause in proof.causes
+        if (cause.check, cause.host) not in seen
+    ]
+
+
+def accept(
+    rules: Sequence[Accept], findings: Iterable[Finding], results: Iterable[Result]
+) -> tuple[tuple[Finding, ...], tuple[Accepted, ...]]:
+    """The findings that no rule accepts, and what each rule has accepted."""
+
+    def of_finding(finding: Finding) -> Accept | None:
+        return next(
+            (rule for rule in rules if rule.covers(finding.check, (finding.host, finding.peer))), None
+        )
+
+    def of_result(result: Result) -> Accept | None:
+        return next((rule for rule in rules if rule.covers_result(result)), None)
+
+    by_rule = grouped((of_finding(finding), finding) for finding in findings)
+    probes = grouped((of_result(result), result) for result in results if result.state == ACCEPTED)
+    accepted = (
+        Accepted(r, tuple(by_rule.get(r, ())), tuple(probes.get(r, ()))) for r in dict.fromkeys(rules)
+    )
+    return tuple(by_rule.get(None, ())), tuple(accepted)

@@ -1,0 +1,63 @@
+"""The links, routes, rules and settings of a network namespace as lines, to compare them with another one."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from overweave.core.command import query_script
+from overweave.core.render import script
+
+from .question import Question
+
+LIMIT = 200_000
+"""Bytes that are read of one namespace."""
+INDIVIDUAL = re.compile(
+    r"""(?:[0-9a-f]{2}:){5}[0-9a-f]{2} | \d+(?:\.\d+){3}(?::\d+)? | \bveth\w+ | \bbr-[0-9a-f]{12} | @\w+
+    | (?:(?<=\beth) | (?<=\bvxlan) | (?<=port\ )
+    | (?<=netnsid\ ) | (?<=refcnt\ ) | (?<=reqid\ ) | (?<=\ :))\d+""",
+    re.VERBOSE,
+)
+"""What differs between any two hosts or containers."""
+SUSPICIOUS = re.compile(r"(?i)drop|reject|blackhole|unreachable|prohibit|down|netem|nat\b|default|mtu|=")
+OF_IPTABLES = re.compile(r"table ip6? (filter|nat|raw|mangle|security) ")
+
+
+def question(pattern: str) -> Question[list[str]]:
+    """``pattern`` matches the path of the namespace; "" is the host's own. One that is gone has no lines."""
+    query = query_script(script("network-state.sh"), pattern, str(LIMIT))
+    return Question((query,), lambda results: state_lines(results[0].stdout))
+
+
+def state_lines(text: str) -> list[str]:
+    """Each line with what it is: the command, the table and the chain."""
+    lines, source, table, chain = [], "", "", ""
+    for line in (" ".join(raw.replace("\\", " ").split()) for raw in text.splitlines()):
+        if line.startswith("== "):
+            source, table, chain = line[3:], "", ""
+        elif source == "iptables" and line.startswith("*"):
+            table = f"{line[1:]} "
+        elif source == "nft" and line.startswith(("table ", "chain ")):
+            table, chain = (line[:-1], "") if line.startswith("table") else (table, line[:-1])
+        elif line not in ("", "}", "COMMIT") and not line.startswith("#") and not OF_IPTABLES.match(table):
+            plain = line if source == "rule" else re.sub(r"^\d+: | ?\[\d+:\d+\]| ?valid_lft.*", "", line)
+            lines.append(f"{source} {table}{chain}{plain}")
+    return lines
+
+
+def compare(own: Sequence[str], references: Sequence[Sequence[str]]) -> Iterator[tuple[str, str]]:
+    """The lines that ``only`` this namespace has, then those that all references have and are ``missing``
+    here. Of a setting or an interface that merely differs, only its own line is shown."""
+    mine, *theirs = ({INDIVIDUAL.sub("", line): line for line in lines} for lines in (own, *references))
+    only = [shape for shape in mine if not any(shape in other for other in theirs)]
+    yield from (("only", mine[shape]) for shape in only)
+    changed = {_setting(shape) for shape in only}
+    for shape, line in theirs[0].items():
+        if shape not in mine and all(shape in other for other in theirs) and _setting(shape) not in changed:
+            yield "missing", line
+
+
+def _setting(shape: str) -> str:
+    """What a line is about, without its value."""
+    named = re.match(r"sysctl [^=]*|(link|bridge port) [^ ]*|iptables \w+ :\w+", shape)
+    return named[0] if named else shape
