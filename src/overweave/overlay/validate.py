@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from overweave.core.errors import refuse
 from overweave.core.image_names import listed_name
+from overweave.overlay.proof.booting import after_boot
 from overweave.overlay.proof.choice import Choice
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.place import refuse_one, refuse_without_network, running_anchors
@@ -33,7 +34,7 @@ def validate(session: Session, choice: Choice, facts: FleetFacts | None = None) 
     """
     explain_hanging(session)
     refuse_one(session)
-    facts = facts or gather_facts(session)
+    facts = after_boot(session, facts or gather_facts(session))
     with causes_first(session, facts):
         refuse_without_network(session, facts, choice)
     without_probe = running_anchors(facts) | backend_of(facts.fleet).drained(facts)

@@ -35,11 +35,13 @@ def files_there(paths: Sequence[str], results: Sequence[Result]) -> dict[str, st
 
 @frozen
 class BootUnit:
-    """``files`` has the text of each file that exists, by path. ``failed``: the unit's last run gave up."""
+    """``files`` has the text of each file that exists, by path. ``failed``: the unit's last run gave up.
+    ``running``: it is still at work."""
 
     files: Mapping[str, str] = field(default_factory=dict)
     enabled: bool = False
     failed: bool = False
+    running: bool = False
 
 
 @asks(query("systemctl", "show", UNIT, "-p", "UnitFileState,ActiveState"), *file_queries(FILES))
@@ -49,4 +51,5 @@ def question(shown: Result, *files: Result) -> BootUnit:
         files_there(FILES, files),
         state.get("UnitFileState") == "enabled",
         state.get("ActiveState") == "failed",
+        state.get("ActiveState") == "active",
     )
