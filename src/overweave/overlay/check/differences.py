@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from overweave.agent.records import PEERS, Endpoint
+from overweave.agent.records import NAMES, PEERS, Endpoint
 from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
 from overweave.core.printable import one_line
@@ -29,6 +29,15 @@ class Space:
     title: str
 
 
+@frozen
+class Comparison:
+    """With an ``address``, only lines that name it count."""
+
+    own: Space
+    others: tuple[Space, ...]
+    address: str = ""
+
+
 def differences(
     session: Session, failures: Sequence[Failure], endpoints: Mapping[str, Endpoint]
 ) -> list[tuple[str, ...]]:
@@ -37,7 +46,7 @@ def differences(
     blamed = {(end.host, end.container) for ends in suspects for end in ends}
     working = [end for end in endpoints.values() if (end.host, end.container) not in blamed]
     compared = [list(_comparisons(f, ends, working)) for f, ends in zip(failures, suspects, strict=True)]
-    spaces = {space for pairs in compared for own, others in pairs for space in (own, *others)}
+    spaces = {space for its in compared for one in its for space in (one.own, *one.others)}
     by_host = grouped((space.host, space) for space in spaces)
 
     def read(host: str) -> dict[Space, list[str]]:
@@ -48,9 +57,7 @@ def differences(
     states = {
         space: its for host in session.each(by_host, read).values.values() for space, its in host.items()
     }
-    found = (
-        sorted((one for pair in pairs for one in _unlike(*pair, states)), key=_rank) for pairs in compared
-    )
+    found = (sorted((line for one in its for line in _unlike(one, states)), key=_rank) for its in compared)
     return [tuple(dict.fromkeys(sentence for _, sentence in lines))[:MOST] for lines in found]
 
 
@@ -64,17 +71,21 @@ def _suspects(failure: Failure, endpoints: Mapping[str, Endpoint]) -> list[Endpo
 
 def _comparisons(
     failure: Failure, suspects: Sequence[Endpoint], working: Sequence[Endpoint]
-) -> Iterator[tuple[Space, tuple[Space, ...]]]:
-    whole_host = failure.subject is not None and not failure.subject.container
+) -> Iterator[Comparison]:
+    kind, subject = failure.results[0].kind, failure.subject
     for end in suspects:
         near = sorted(working, key=lambda e: (e.network_id != end.network_id, e.host != end.host))
-        if not whole_host:
-            yield _container(end), _first(map(_container, near))
+        if subject is None or subject.container:
+            yield Comparison(_container(end), _first(map(_container, near)))
         # With two hosts, the other end is all there is to compare with.
         far = [e for e in near if e.host not in failure.hosts] or [e for e in near if e.host != end.host]
-        if failure.results[0].kind == PEERS:
-            yield _overlay(end), _first(_overlay(e) for e in far if e.network_id == end.network_id)
-        yield _host(end), _first(map(_host, far))
+        if kind == PEERS:
+            yield Comparison(
+                _overlay(end), _first(_overlay(e) for e in far if e.network_id == end.network_id)
+            )
+        # A host forwards the overlay's packets in VXLAN, and treats those of all containers alike.
+        alone = kind in (PEERS, NAMES) and subject is not None and subject.container
+        yield Comparison(_host(end), _first(map(_host, far)), end.address if alone else "")
 
 
 def _container(end: Endpoint) -> Space:
@@ -93,13 +104,12 @@ def _first(spaces: Iterable[Space]) -> tuple[Space, ...]:
     return tuple(dict.fromkeys(spaces))[:REFERENCES]
 
 
-def _unlike(
-    own: Space, others: Sequence[Space], states: Mapping[Space, Sequence[str]]
-) -> Iterator[tuple[str, str]]:
-    references = [states[space] for space in others if states.get(space)]
-    if states.get(own) and references:
-        for word, line in network_state.compare(states[own], references):
-            yield line, f"{word} {own.title}: {one_line(line, 200)}"
+def _unlike(compared: Comparison, states: Mapping[Space, Sequence[str]]) -> Iterator[tuple[str, str]]:
+    references = [states[space] for space in compared.others if states.get(space)]
+    if states.get(compared.own) and references:
+        for word, line in network_state.compare(states[compared.own], references):
+            if compared.address in line:
+                yield line, f"{word} {compared.own.title}: {one_line(line, 200)}"
 
 
 def _rank(difference: tuple[str, str]) -> bool:

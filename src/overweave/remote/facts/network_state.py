@@ -20,6 +20,10 @@ INDIVIDUAL = re.compile(
 )
 """What differs between any two hosts or containers."""
 SUSPICIOUS = re.compile(r"(?i)drop|reject|blackhole|unreachable|prohibit|down|netem|nat\b|default|mtu|=")
+DECIDES_NOTHING = re.compile(r"|\}|COMMIT|#.*|:\S+ (ACCEPT|-) .*|type .* policy accept;")
+NOISE = re.compile(
+    r"^\d+: | \[\d+:\d+\]| valid_lft.*| qdisc noqueue| (mode DEFAULT )?group default.*?(?= link/)| brd \S+"
+)
 OF_IPTABLES = re.compile(r"table ip6? (filter|nat|raw|mangle|security) ")
 
 
@@ -39,9 +43,8 @@ def state_lines(text: str) -> list[str]:
             table = f"{line[1:]} "
         elif source == "nft" and line.startswith(("table ", "chain ")):
             table, chain = (line[:-1], "") if line.startswith("table") else (table, line[:-1])
-        elif line not in ("", "}", "COMMIT") and not line.startswith("#") and not OF_IPTABLES.match(table):
-            plain = line if source == "rule" else re.sub(r"^\d+: | ?\[\d+:\d+\]| ?valid_lft.*", "", line)
-            lines.append(f"{source} {table}{chain}{plain}")
+        elif not DECIDES_NOTHING.fullmatch(line) and not OF_IPTABLES.match(table):
+            lines.append(f"{source} {table}{chain}{line if source == 'rule' else NOISE.sub('', line)}")
     return lines
 
 
