@@ -1,0 +1,183 @@
+"""`fab check` on real hosts: what users intend is no alarm, and a red verdict says where and why."""
+
+from __future__ import annotations
+
+import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from tests.lab.marks import on_both, on_current
+
+from overweave.lab import faults
+from overweave.lab.waiting import wait_for
+
+pytestmark = pytest.mark.lab
+
+LABEL = "checked"
+REMOVE = f"docker ps -aq --filter label={LABEL} | xargs -r docker rm -f"
+HTTPD = "httpd -f -vv"
+
+
+def run(bed, host, options, command="sleep 99999"):
+    return bed.do(
+        host, f"docker run -d -l {LABEL} --stop-signal KILL {options} {bed.image} {command}"
+    ).strip()
+
+
+def inside(container, command):
+    return f"nsenter -t $(docker inspect -f {{{{.State.Pid}}}} {container}) -n {command}"
+
+
+def network(bed, name, options=""):
+    def removed():
+        return bed.lab.host("host1").run(("docker", "network", "rm", name)).ok
+
+    bed.do("host1", f"docker network create -d overlay --attachable {options} {name}")
+    bed.undo.insert(0, lambda: wait_for(removed, 60, f"the removal of {name}"))
+
+
+def check(bed, status=0, **settings):
+    inventory = bed.write("check.yml", bed.wanted() | {"check": settings})
+    ran = bed.fab("check", "--json", str(bed.folder / "check.json"), inventory=inventory)
+    assert ran.status == status, ran
+    report = json.loads((bed.folder / "check.json").read_text())
+    assert ran.out.splitlines()[-1] == report["summary"]
+    assert report["healthy"] is (status == 0)
+    return report
+
+
+def notes(report, name):
+    return [(one["host"], one["seen"]) for one in report["findings"] if one["check"] == name]
+
+
+@pytest.fixture
+def fleet(deployed):
+    """A web server with a published port on each host."""
+    deployed.undo += [lambda name=host.name: deployed.do(name, REMOVE) for host in deployed.hosts]
+    with ThreadPoolExecutor() as pool:
+        options = "--name web{0} --network overweave -p 8080:80"
+        list(pool.map(lambda n: run(deployed, f"host{n}", options.format(n), HTTPD), (1, 2, 3)))
+    return deployed
+
+
+@on_both
+def test_what_users_intend_is_no_alarm_and_their_applications_notice_nothing(fleet):
+    network(fleet, "inner", "--internal --subnet 10.214.0.0/24")
+    for host in ("host1", "host3"):
+        run(fleet, host, f"--name inner-{host} --network inner")
+    once = run(fleet, "host1", "--name once --network overweave -p 127.0.0.1:8081:81", "nc -l -p 81")
+    run(fleet, "host1", "--network container:web1")
+    run(fleet, "host2", "--network overweave -p 8082:82")
+    run(fleet, "host2", "--name paused --network overweave -p 8083:80", HTTPD)
+    fleet.do("host2", "docker pause paused")
+    run(fleet, "host3", "--name bridged -p 8084:80", HTTPD)
+    fleet.do("host3", "docker network connect overweave bridged")
+    allowed = ("-i lo", "-p tcp --dport 80", "-m conntrack --ctstate ESTABLISHED")
+    for rule in (*(f"-A INPUT {match} -j ACCEPT" for match in allowed), "-P INPUT DROP"):
+        fleet.do("host3", inside("web3", f"iptables {rule}"))
+    closed = "DOCKER-USER -i eth0 -p tcp --dport 80 -j DROP"
+    fleet.do("host1", f"iptables -I {closed}")
+    fleet.undo.append(lambda: fleet.do("host1", f"iptables -D {closed}"))
+
+    report = check(fleet)
+
+    assert report["containers"] == 11
+    assert report["probes"]["egress"] == {"passed": 9, "failed": 0, "accepted": 0}
+    assert all(counts["passed"] >= 9 for counts in report["probes"].values())
+    assert notes(report, "probes.skipped") == [("host2", "paused was not probed: it is paused")]
+    ((host, seen),) = notes(report, "ports.remote")
+    assert (host, seen.partition(":")[0]) == ("host1", "port 8080 of web1 is closed to host3")
+    assert "DOCKER-USER" in seen
+    # nc ends with its first connection.
+    assert fleet.do("host1", f"docker inspect -f {{{{.State.Status}}}} {once}") == "running\n"
+    assert [fleet.do(f"host{n}", f"docker logs web{n} 2>&1") for n in (1, 2, 3)] == ["", "", ""]
+
+
+@on_current
+def test_a_cause_that_nobody_knows_is_located_and_can_be_accepted(fleet):
+    rule = "INPUT -i eth0 -p tcp -j DROP"
+    fleet.do("host2", inside("web2", f"iptables -I {rule}"))
+    fleet.do("host3", inside("web3", "ip route del default"))
+
+    failures = {one["check"]: one for one in check(fleet, 1)["failures"]}
+
+    assert {name: one["where"] for name, one in failures.items()} == {
+        "peers.reach": "from and to web2 (host2)",
+        "egress.fleet": "from web3 (host3)",
+        "ports.local": "on host3",
+    }
+    assert failures["peers.reach"]["last_hop"].endswith("was last seen entering eth0 in web2 (host2)")
+    assert failures["peers.reach"]["differences"][0] == f"only in web2 (host2): iptables filter -A {rule}"
+    assert failures["egress.fleet"]["differences"][0].startswith("missing in web3 (host3): route default")
+
+    accept = [
+        {"finding": "peers", "containers": "web[2]", "reason": "quarantine"},
+        {"finding": "egress.fleet", "hosts": ["host3"]},
+        {"finding": "ports", "hosts": "host3"},
+        {"finding": "names"},
+    ]
+    accepted = check(fleet, accept=accept)["accepted"]
+    assert [bool(one["probes"]) for one in accepted] == [True, True, True, False]
+
+
+@pytest.mark.long
+@on_both
+def test_containers_that_start_and_stop_meanwhile_are_no_alarm(fleet):
+    stop = threading.Event()
+
+    def churn(host):
+        while not stop.is_set():
+            name = run(fleet, host, "--network overweave -p 80", HTTPD)
+            fleet.do(host, f"docker restart {name}; docker rm -f {name}")
+
+    with ThreadPoolExecutor() as pool:
+        churning = [pool.submit(churn, host.name) for host in fleet.hosts]
+        try:
+            for _ in range(8):
+                check(fleet)
+        finally:
+            stop.set()
+        for future in churning:
+            future.result()
+
+
+@pytest.mark.long
+@on_current
+def test_the_targets_of_the_inventory_are_resolved_and_reached(fleet):
+    outside = fleet.lab.host("host1").address
+    assert check(fleet, egress=[f"{outside}:22", outside, "web1:80"])["probes"]["egress"]["passed"] == 24
+    (failure, *others) = check(fleet, 1, egress=f"{outside}:7")["failures"]
+    assert {one["check"] for one in (failure, *others)} == {"egress.target"}
+    assert failure["probes"][0]["problem"] == f"a reset from {outside}:7, which its host can't reach either"
+
+
+@pytest.mark.long
+@on_current
+def test_a_task_that_is_not_healthy_yet_and_a_drained_node_are_no_alarm(deployed):
+    create = "docker service create -d --no-resolve-image --endpoint-mode dnsrr --network overweave"
+    waiting = "--health-cmd false --health-start-period 1h --health-interval 1s"
+    deployed.undo.append(lambda: deployed.do("host1", "docker node update --availability active host3"))
+    deployed.undo.append(lambda: deployed.do("host1", "docker service rm good waiting"))
+    deployed.do("host1", "docker node update --availability drain host3")
+    for name, options in (("good", ""), ("waiting", waiting)):
+        deployed.do("host1", f"{create} --mode global --name {name} {options} {deployed.image} {HTTPD}")
+
+    def running():
+        return [len(deployed.do(host.name, "docker ps -q").split()) for host in deployed.hosts]
+
+    wait_for(lambda: running() == [3, 3, 0], 90, "two tasks and an anchor on each active node")
+    assert check(deployed)["containers"] == 6
+
+
+@pytest.mark.long
+@on_current
+def test_a_host_that_can_not_be_measured_is_never_green(deployed):
+    host = deployed.lab.host("host3")
+    deployed.undo.append(lambda: faults.start_engine(host))
+    deployed.do("host3", "systemctl stop docker.socket docker")
+    report = check(deployed, 1)
+    assert notes(report, "probes.unmeasured") == [
+        ("host3", "its containers were not probed: its engine is down")
+    ]
+    assert report["probes"]["peers"]["passed"] == 2

@@ -1,0 +1,132 @@
+"""What the probes of `check` decide without a packet."""
+
+from __future__ import annotations
+
+import contextlib
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from overweave.agent.measurements import resolve, run
+from overweave.agent.records import (
+    MOST_RECORDS,
+    Accept,
+    Endpoint,
+    Listing,
+    Published,
+    Result,
+    decode,
+    encode,
+    parse,
+)
+from overweave.agent.rounds import pair_up
+from overweave.agent.sender import MOST_IN_ONE, MOST_NAMESPACES, Probe, batches
+from overweave.agent.survey import dns_name, first_name_server
+
+JSON = st.recursive(
+    st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=5),
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=2), inner, max_size=2),
+    max_leaves=8,
+)
+WEB = Endpoint("e1", "a b", "wéb\n", "/ns", "shop", "n1", "10.0.0.2", "web.shop", (80, 443), True)
+
+
+def test_a_listing_travels_as_one_word():
+    listing = Listing((WEB,), (Published("e1", "a", "web", "::", 80, "172.18.0.2", 80),))
+    (word,) = encode(listing).split()
+    assert Listing.decode(parse(word)) == listing
+
+
+@given(st.integers(0, len(WEB) - 1), JSON)
+def test_a_field_is_decoded_with_its_own_type_or_refused(index, value):
+    row = parse(encode(WEB))
+    row[index] = value
+    with contextlib.suppress(ValueError):
+        (endpoint,) = decode(Endpoint, [row])
+        assert list(map(type, endpoint)) == list(map(type, WEB))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        pytest.param("[" * 100_000, id="deep"),
+        pytest.param(encode([[WEB._replace(address="example.com")], []]), id="a name for an address"),
+        pytest.param(encode([[WEB._replace(ports=(65536,))], []]), id="no port"),
+        pytest.param(encode([[WEB._replace(container="x" * 1001)], []]), id="long"),
+        pytest.param(encode([[0] * (MOST_RECORDS + 1), []]), id="many"),
+        "{}",
+    ],
+)
+def test_a_wrong_listing_is_refused(text):
+    with pytest.raises(ValueError, match=r"\w"):
+        Listing.decode(parse(text))
+
+
+@given(st.integers(0, 20), st.integers(0, 20))
+def test_each_container_is_in_a_pair_and_there_are_no_more_pairs_than_needed(m, n):
+    pairs = pair_up(range(m), range(n))
+    assert len(pairs) == (max(m, n) if m and n else 0)
+    assert not pairs or ({a for a, _ in pairs}, {b for _, b in pairs}) == (set(range(m)), set(range(n)))
+
+
+def test_batches_keep_their_limits_and_lose_no_probe():
+    probes = [Probe(f"ns{n}", "10.0.0.1", 1) for n in range(250)] + [Probe("", "::1", p) for p in range(250)]
+    made = list(batches(probes))
+    assert sorted(probe for batch in made for probe in batch) == sorted(probes)
+    assert max(len({probe.namespace for probe in batch}) for batch in made) == MOST_NAMESPACES
+    assert max(sum(not probe.namespace for probe in batch) for batch in made) == MOST_IN_ONE
+
+
+@pytest.mark.parametrize(
+    ("name", "network", "knows", "asked"),
+    [
+        ("web", "shop", True, "web.shop"),
+        ("happy_turing", "shop", True, "happy_turing.shop"),
+        ("happy_turing", "shop", False, "0123456789ab.shop"),
+        ("web", "n" * 64, True, "web"),
+        ("w" * 64, "shop", True, ""),
+        ("web..1", "shop", True, ""),
+    ],
+)
+def test_the_name_that_is_resolved(name, network, knows, asked):
+    assert dns_name(name, "0123456789abcdef", network, knows_all_names=knows) == asked
+
+
+@pytest.mark.parametrize(
+    ("text", "server"),
+    [
+        (
+            b"# nameserver 1.1.1.1\nsearch x\nnameserver\t127.0.0.11 # ours\nnameserver 10.0.0.1\n",
+            "127.0.0.11",
+        ),
+        (b"nameserver \xff\nnameserver fd00::1", "fd00::1"),
+        (b" nameserver 10.0.0.1\n", "127.0.0.1"),
+        (b"", "127.0.0.1"),
+    ],
+)
+def test_the_resolver_of_a_container(text, server):
+    assert first_name_server(text) == server
+
+
+def test_no_name_of_a_container_is_sent_to_a_public_resolver():
+    with pytest.raises(StopIteration) as end:
+        next(resolve(WEB, "8.8.8.8", WEB))
+    assert end.value.value.problem == "its resolv.conf names 8.8.8.8, which knows no containers"
+    assert run([]) == []
+
+
+@pytest.mark.parametrize(
+    ("rule", "covers"),
+    [
+        (Accept("egress"), True),
+        (Accept("egress.fleet", hosts=("a",), containers=("w*",)), True),
+        (Accept("egress.f"), False),
+        (Accept("egress", containers=("db",)), False),
+        pytest.param(Accept("egress", hosts=("b",)), False, id="the host that merely answers"),
+    ],
+)
+def test_what_a_rule_accepts(rule, covers):
+    assert (
+        rule.covers_result(Result("egress.fleet", source_host="a", source="web", target_host="b")) is covers
+    )

@@ -1,0 +1,46 @@
+"""``check:`` of an inventory."""
+
+import pytest
+
+from overweave.agent.records import Accept, Target
+from overweave.core.errors import InventoryError
+from overweave.core.model import Check
+from overweave.inventory.load import parse_fleet
+
+
+def check(text):
+    return parse_fleet(f"hosts: {{a: , b: }}\ncheck:\n  {text}\n").check
+
+
+def test_targets_and_rules_are_read():
+    assert check("") == Check()
+    assert check("egress: DB.example.com:5432").egress == (Target("db.example.com", 5432),)
+    assert check("egress: [10.0.0.1, 10.0.0.1:22, 10.0.0.1]").egress == (
+        Target("10.0.0.1"),
+        Target("10.0.0.1", 22),
+    )
+    assert check("accept: [{finding: Egress, hosts: a, containers: [007, 'vpn-*'], reason: no}]").accept == (
+        Accept("egress", ("a",), ("007", "vpn-*"), "no"),
+    )
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("egress: https://example.com", "check.egress.0: 'https://example.com' is a URL; write HOST:PORT"),
+        ("egress: ['fd00::1']", "is IPv6"),
+        ("egress: db:65536", "has no TCP port"),
+        ("egress: 10.0.0.256", "names no host"),
+        ("egress: [443]", "names no host"),
+        (f"egress: [{', '.join(f'h{n}' for n in range(21))}]", "at most 20"),
+        ("accept: [{hosts: a}]", "check.accept.0.finding: is missing"),
+        ("accept: [{finding: no egress}]", "is not the name of a finding"),
+        ("accept: [{finding: egress, host: a}]", "did you mean 'hosts'?"),
+        ("accept: [{finding: egress, hosts: [c]}]", "check.accept.0.hosts"),
+        ("accept: [{finding: egress, hosts: []}]", "check.accept.0.hosts: is empty"),
+    ],
+)
+def test_a_mistake_is_refused_with_its_place(text, message):
+    with pytest.raises(InventoryError) as refused:
+        check(text)
+    assert message in str(refused.value)
