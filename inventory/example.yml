@@ -40,6 +40,12 @@ underlay:                     # encrypts all traffic between the hosts; short fo
   port: 51820                 # UDP
   subnet: 10.213.0.0/24       # for the hosts' tunnel addresses; default: a free range
 
+monitor:                      # keeps probing on each host: docs/monitoring.md. Short form: `monitor: true`.
+                              # `monitor: false` removes it; without the key, hosts keep the one that they have
+  listen: 127.0.0.1:9789      # of the metrics: an address, a port, or both; `own` is each host's own address
+  textfile: /var/lib/prometheus/node-exporter  # also write them into this folder of node_exporter; default: none
+  peer_port: 9790             # TCP, between the hosts
+
 store:
   kind: consul                # or etcd; default: what all engines support
   image: hashicorp/consul:1.15.4

@@ -12,7 +12,7 @@ from typing import Any
 
 from overweave.core import registry
 from overweave.core.errors import BadInventory, UsageError
-from overweave.core.model import ALL_AT_ONCE, IMAGES, Batch, Fleet, Host, Tunnel
+from overweave.core.model import ALL_AT_ONCE, IMAGES, Batch, Fleet, Host, Monitor, Tunnel
 from overweave.core.wording import comma_list
 from overweave.inventory import build, decode, hosts_option, load, vagrant
 from overweave.inventory.fields import parse_subnet
@@ -36,6 +36,8 @@ def fleet(
     mtu: int = 0,
     backend: str = "",
     encrypt: bool = False,
+    monitor: bool = False,
+    no_monitor: bool = False,
     without: str = "",
 ) -> Fleet:
     """The fleet for a command.
@@ -76,6 +78,10 @@ def fleet(
         )
     chosen = replace(chosen, network=replace(chosen.network, **changes), backend=backend or chosen.backend)
     build.refuse_encrypted(chosen)
+    if monitor and no_monitor:
+        raise UsageError("--monitor and --no-monitor contradict each other", hint="give one of them")
+    if monitor or no_monitor:
+        chosen = replace(chosen, monitor=replace(chosen.monitor or Monitor(), on=monitor))
     return replace(chosen, tunnel=Tunnel()) if encrypt and not chosen.tunnel else chosen
 
 

@@ -34,6 +34,8 @@ WANTED = {
     "mtu": "MTU of the underlay in bytes; containers get 50 less",
     "replace-network": "replace a network of this name that has other attributes",
     "encrypt": "connect the hosts by an encrypted tunnel, with the whole overlay inside (WireGuard)",
+    "monitor": "leave a monitor on each host, which keeps probing and serves metrics for Prometheus",
+    "no-monitor": "remove the hosts' monitors",
     "backend": "consul, etcd, swarm, or auto for what all hosts support (default: auto)",
 }
 GONE = {"address": "the address that its engine advertised, if the other hosts don't know its name"}
@@ -82,6 +84,8 @@ class Options:
     mtu: int = 0
     backend: str = ""
     encrypt: bool = False
+    monitor: bool = False
+    no_monitor: bool = False
     replace_network: bool = False
     dry_run: bool = False
     yes: bool = False

@@ -27,7 +27,9 @@ from .options import CHECKING_NETWORK, PROOF, Options, exit_unless, of_runbook
 from .runner import Run, start
 from .session import Progress, confirm, show
 
-PLANNING = CHECKING_NETWORK.plus("subnet", "mtu", "backend", "encrypt", "replace_network")
+PLANNING = CHECKING_NETWORK.plus(
+    "subnet", "mtu", "backend", "encrypt", "monitor", "no_monitor", "replace_network"
+)
 DEPLOYING = PLANNING.plus("dry_run", "yes", *PROOF)
 VALIDATING = CHECKING_NETWORK.plus(*PROOF)
 

@@ -90,6 +90,8 @@ def start(c: FleetContext, options: Options, progress: Progress | None = None, *
         mtu=options.mtu,
         backend=options.backend,
         encrypt=options.encrypt,
+        monitor=options.monitor,
+        no_monitor=options.no_monitor,
         **more,
     ) as session:
         yield Run(session, progress, options)

@@ -14,6 +14,7 @@ from pathlib import Path
 from overweave.agent.records import PROBE_LABEL as PROBE_LABEL
 from overweave.agent.records import Accept, Target
 
+from .command import Secret
 from .declared_networks import WantedNetwork
 from .frozen import frozen
 from .image_names import listed_name
@@ -39,6 +40,8 @@ ESP_EXPANSION, ESP_UNIT = 26, 4
 """Bytes that engines also leave free for encryption, and the unit that the rest is rounded to (libnetwork's
 overlay driver: `pktExpansion`, `maxMTU`)."""
 
+FOLDER_PATTERN = r"^(/[A-Za-z0-9_-][A-Za-z0-9._-]*)+$"
+"""A folder on the hosts, whose path needs no quoting in a systemd unit."""
 
 NO_JUMP = "none"
 """Connect directly to the host, whatever ~/.ssh/config says."""
@@ -262,11 +265,31 @@ class Check:
     accept: tuple[Accept, ...] = ()
 
 
+OWN_ADDRESS = "own"
+"""In place of an address: the one that each host has outside any tunnel."""
+
+
+@frozen
+class Monitor:
+    """Each host serves its metrics at ``address`` and ``port``, and writes them into the folder ``textfile``
+    unless that is "". The monitors ask each other at ``peer_port``, with their shared ``key``. These options
+    come from the inventory if ``decided``, otherwise from the monitors that the hosts have. Unless it is
+    ``on``, those are removed."""
+
+    address: str = "127.0.0.1"
+    port: int = 9789
+    textfile: str = ""
+    peer_port: int = 9790
+    on: bool = True
+    decided: bool = False
+    key: Secret | None = None
+
+
 @frozen
 class Fleet:
     """The hosts in their given order, and their wanted state. ``networks`` are those besides the overlay;
     None if the inventory has no such list. ``tunnel``: None for an overlay whose packets are not encrypted
-    between the hosts."""
+    between the hosts. ``monitor``: None if nobody asks for one, and no host has one."""
 
     hosts: tuple[Host, ...]
     network: Network = field(default_factory=Network)
@@ -277,6 +300,7 @@ class Fleet:
     networks: tuple[WantedNetwork, ...] | None = None
     tunnel: Tunnel | None = None
     check: Check = field(default_factory=Check)
+    monitor: Monitor | None = None
 
     @property
     def in_swarm(self) -> bool:

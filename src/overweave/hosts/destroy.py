@@ -12,7 +12,7 @@ from overweave.core.frozen import frozen
 from overweave.core.model import Host
 from overweave.core.not_asked import unanswered
 from overweave.networks.declared.plan import has_declared_networks, removal, without_listed
-from overweave.overlay import python
+from overweave.overlay import monitor, python
 from overweave.overlay.addresses import own_addresses
 from overweave.overlay.backend import backend_of
 from overweave.overlay.changes import apply_plan
@@ -93,7 +93,8 @@ def _make_teardown(session: Session, facts: FleetFacts, *, alone: bool) -> Plan:
     refuse(in_use(facts, plan))
     refuse(of_backend.unseen_users(session, facts, plan))
     last = python.remove(facts, facts.fleet.names, plan)
-    return Plan(listed.stages + plan.stages + remove_unused(facts, plan).stages + last.stages)
+    first = monitor.remove(facts, facts.fleet.names, "the deployment created it")
+    return Plan(first.stages + listed.stages + plan.stages + remove_unused(facts, plan).stages + last.stages)
 
 
 def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFacts]:

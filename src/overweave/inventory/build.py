@@ -14,6 +14,7 @@ from overweave.core.store_versions import of_tag, unfit
 
 from .check import build_check
 from .hosts_option import split_target
+from .monitor import build_monitor
 from .networks import only_in_swarm, refuse_unknown, wanted_networks
 from .schema import GivenArchive, GivenHost, GivenInventory, GivenSsh, GivenStore
 
@@ -45,6 +46,7 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
         swarm=model.Swarm(**dict(wanted.swarm)),
         tunnel=model.Tunnel(wanted.underlay.port, wanted.underlay.subnet) if wanted.underlay else None,
         check=build_check(wanted.check, tuple(wanted.hosts)),
+        monitor=build_monitor(wanted.monitor) if wanted.monitor else None,
     )
     if wanted.networks is not None:
         fleet = replace(fleet, networks=wanted_networks(wanted.networks, fleet))

@@ -11,7 +11,17 @@ from pydantic import BaseModel, BeforeValidator, Field, ValidationError, WithJso
 
 from overweave.core import registry
 from overweave.core.errors import InventoryError
-from overweave.core.model import AUTO, NO_JUMP, Images, Network, Schedule, Store, Swarm, Tunnel
+from overweave.core.model import (
+    AUTO,
+    FOLDER_PATTERN,
+    NO_JUMP,
+    Images,
+    Network,
+    Schedule,
+    Store,
+    Swarm,
+    Tunnel,
+)
 from overweave.core.printable import one_line
 
 from .check import GivenAccept, GivenCheck
@@ -34,13 +44,13 @@ from .fields import (
     read_word,
 )
 from .hosts_option import split_target
+from .monitor import FlagOrMonitor, GivenMonitor
 from .networks import INTERFACE, GivenContainer, GivenNetwork, GivenSubnet
 from .plain import PLAIN_HOST
 
 IMAGE = r"^[a-z0-9][a-zA-Z0-9_./:@-]{0,254}$"
 CALENDAR = r"[A-Za-z0-9*][A-Za-z0-9*.,:/~_ +-]{1,79}"
 MINUTES, HOURS = (5, 6, 10, 12, 15, 20, 30), (1, 2, 3, 4, 6, 8, 12)
-FOLDER = r"^(/[A-Za-z0-9_-][A-Za-z0-9._-]*)+$"
 ADVERTISE = (
     r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,14}$|^\d{1,3}(\.\d{1,3}){3}$|^[0-9A-Fa-f]{0,4}(:[0-9A-Fa-f]{0,4}){2,7}$"
 )
@@ -188,7 +198,7 @@ class GivenOverlay(Model):
 class GivenSchedule(Model):
     every: Annotated[str, BeforeValidator(parse_every)] = Schedule.every
     keep: Annotated[Number, Field(ge=1, le=1000)] = Schedule.keep
-    folder: Annotated[str, Field(pattern=FOLDER, max_length=200)] = Schedule.folder
+    folder: Annotated[str, Field(pattern=FOLDER_PATTERN, max_length=200)] = Schedule.folder
 
 
 class GivenStore(Model):
@@ -242,6 +252,7 @@ class GivenInventory(Model):
     networks: dict[Name, GivenNetwork] | None = None
     underlay: Annotated[GivenTunnel, _Underlay] | None = None
     check: GivenCheck = GivenCheck()
+    monitor: FlagOrMonitor | None = None
 
 
 def schema() -> dict[str, Any]:
@@ -253,7 +264,7 @@ def schema() -> dict[str, Any]:
 ALLOWED = {
     NAME: "a name of up to 63 letters, digits, '.', '_' and '-' that begins with a letter or a digit",
     IMAGE: "an image's name and tag, as in busybox:1.36",
-    FOLDER: "a path such as /var/backups/overweave, without a / at its end",
+    FOLDER_PATTERN: "a path such as /var/backups/overweave, without a / at its end",
     ADVERTISE: "an interface such as eth1, or an IP address",
     INTERFACE: "an interface such as eth1",
 }
@@ -268,6 +279,7 @@ SECTIONS: dict[str, type[BaseModel]] = {
     "underlay": GivenTunnel,
     "check": GivenCheck,
     "check.accept": GivenAccept,
+    "monitor": GivenMonitor,
     "images": GivenImages,
     "images.archives": GivenArchive,
     "networks": GivenNetwork,

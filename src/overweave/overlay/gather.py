@@ -15,6 +15,7 @@ from overweave.remote.facts.host import HostFacts, gather_host
 from overweave.remote.facts.swarm.nodes import ERROR
 
 from .backend import backend_of, with_backend
+from .monitor import resolve_monitor
 from .session import Session
 from .status import summarize
 from .tunnel.interface import resolve_tunnel
@@ -33,7 +34,8 @@ def gather_facts(session: Session) -> FleetFacts:
     """The facts of the hosts and of their control plane. The session remembers them."""
     session.progress("", "gathering facts")
     hosts = _gather_hosts(session)
-    session.continue_with(resolve_tunnel(with_backend(session.fleet, hosts, session.progress), hosts))
+    fleet = resolve_tunnel(with_backend(session.fleet, hosts, session.progress), hosts)
+    session.continue_with(resolve_monitor(fleet, hosts))
     return session.remember(backend_of(session.fleet).gather(session, hosts))
 
 

@@ -22,7 +22,7 @@ from overweave.remote.steps import (
     Step,
 )
 
-from . import gateway_bridge, python
+from . import gateway_bridge, monitor, python
 from .backend import backend_of
 from .network import LEFT_OVER
 from .tunnel import move
@@ -51,7 +51,10 @@ def plan_deployment(
     plan = _in_tunnel(overlay, facts, batch)
     refuse(refusals_about(plan, about) if about else ())
     first = python.install(facts, about or facts.fleet.names)
-    return _guard(Plan(first.stages + gateway_bridge.make_bridge_first(plan, facts).stages), facts)
+    last = monitor.update(facts)
+    return _guard(
+        Plan(first.stages + gateway_bridge.make_bridge_first(plan, facts).stages + last.stages), facts
+    )
 
 
 def _in_tunnel(overlay: Plan, facts: FleetFacts, batch: Batch) -> Plan:

@@ -33,6 +33,7 @@ from . import (
     identity,
     interfaces,
     known,
+    monitor,
     peers,
     python,
     routing,
@@ -50,6 +51,7 @@ from .engine_death import await_engine
 from .identity import Identity
 from .interfaces import Interfaces, Route
 from .known import NeededSubnet
+from .monitor import MonitorFacts
 from .parsing import NONSENSE, ip, ipv4, reason_of
 from .peers import Peers
 from .python import Python
@@ -81,6 +83,7 @@ QUESTIONS: dict[str, Question[Any]] = {
     "peers": peers.question,
     "tunnel": tunnel.question,
     "python": python.question,
+    "monitor": monitor.question,
 }
 """The question for each field of `HostFacts` that needs nothing else."""
 ADVERTISE = "--cluster-advertise="
@@ -121,6 +124,7 @@ class HostFacts:
     rejoining: bool = False
     policy_routes: tuple[Route, ...] = ()
     python: Python = field(default_factory=Python)
+    monitor: MonitorFacts = field(default_factory=MonitorFacts)
 
     @cached_property
     def known(self) -> tuple[NeededSubnet, ...]:

@@ -1,0 +1,101 @@
+"""Steps on a host's monitor."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from dataclasses import field
+
+from overweave.core.command import Change, change_script
+from overweave.core.errors import CommandFailed
+from overweave.core.frozen import frozen
+from overweave.remote.facts.monitor import FILES, FOLDER, KEY, NAME, UNIT
+from overweave.remote.undo import ASIDE, UndoRecord
+
+from .base import HostStep, Repair, does_not_start
+from .context import StepContext
+from .files import REMOVE_UNIT, RemoveUnit, write_file
+
+START = f"""\
+systemctl --quiet --no-reload enable {UNIT} && systemctl daemon-reload || exit
+systemctl reset-failed {UNIT} 2> /dev/null
+since=$(date +%s)
+# The monitor tells systemd when it listens at its ports, and this waits for that.
+said=$(timeout 90 systemctl restart {UNIT} 2>&1) && exec rm -f -- "$@"
+journalctl --sync 2> /dev/null
+journalctl -q -t {NAME} --since "@$since" -o cat --no-pager 2> /dev/null | uniq | grep . || echo "$said"
+exit 1
+"""
+"""Arguments: files that the former monitor has written, and this one does not."""
+_SET_ASIDE = f"""\
+for file; do [ ! -e "$file" ] || cp -p "$file" "$file{ASIDE}" || exit; done
+"""
+_BRING_BACK = f"""\
+for file in {shlex.join(FILES)}; do
+  rm -f "$file.new"
+  [ ! -e "$file{ASIDE}" ] || mv "$file{ASIDE}" "$file" || exit
+done
+systemctl daemon-reload
+"""
+
+
+def start(context: StepContext, host: str, *obsolete: str) -> None:
+    try:
+        context.do(host, change_script(START, *obsolete))
+    except CommandFailed as e:
+        raise does_not_start("the monitor", e, host, f"see `journalctl -u {NAME}` on the host") from e
+
+
+def remove_monitor(host: str, why: str, textfile: str) -> RemoveUnit:
+    files = (*FILES, KEY, *filter(None, [textfile]))
+    return RemoveUnit(
+        host, why, UNIT, tuple(f"{path}{end}" for path in files for end in ("", ".new")), FOLDER
+    )
+
+
+@frozen
+class RunMonitor(HostStep):
+    """Write the monitor's ``files`` (text by path), start it again, and wait until it runs. ``there``: the
+    host has one, which ``runs`` or not. ``textfile`` and ``former_textfile`` are the paths to which the new
+    one and the old one write their metrics, "" for none."""
+
+    files: Mapping[str, str] = field(repr=False)
+    listens: str
+    there: bool = False
+    runs: bool = False
+    textfile: str = ""
+    former_textfile: str = ""
+
+    def __str__(self) -> str:
+        return f"{'update' if self.there else 'install'} {UNIT}, with its metrics at {self.listens}"
+
+    def run(self, context: StepContext) -> None:
+        # By standard input: the program is too large for a command line.
+        list(context.writers[self.host].do_all([write_file(*file) for file in self.files.items()]))
+        start(context, self.host, *({self.former_textfile} - {self.textfile, ""}))
+
+    def undo(self) -> UndoRecord:
+        if not self.there:
+            removal = remove_monitor(self.host, self.why, self.textfile)
+            return UndoRecord("file", f"set -- {shlex.join((UNIT, FOLDER, *removal.files))}\n{REMOVE_UNIT}")
+        new = shlex.join({self.textfile} - {self.former_textfile, ""})
+        # At a boot, the monitor waits for the rollback, so this must not wait for the monitor.
+        again = f"systemctl --no-block start {UNIT}\n" if self.runs else ""
+        return UndoRecord("service", f"systemctl --quiet stop {UNIT}\nrm -f {new}\n{_BRING_BACK}{again}")
+
+    def set_aside(self) -> tuple[Change, UndoRecord] | None:
+        if not self.there:
+            return None
+        remove = UndoRecord("settle", f"rm -f {shlex.join(path + ASIDE for path in FILES)}\n")
+        return change_script(_SET_ASIDE, *FILES), remove
+
+
+@frozen
+class StartMonitor(Repair):
+    """Enable and start a monitor that has its files."""
+
+    def __str__(self) -> str:
+        return f"start {UNIT}"
+
+    def run(self, context: StepContext) -> None:
+        start(context, self.host)
