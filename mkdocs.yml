@@ -34,6 +34,7 @@ nav:
       - playbooks.md
   - Fix:
       - troubleshooting.md
+      - check.md
       - doctor.md
       - diagnosis.md
       - trace.md

@@ -19,6 +19,9 @@ CLAIMS = {
         "[docker28-a table of nftables]"
     ),
     "`doctor` finds faults, `repair` fixes them": "conformance the_life_of_an_overlay[swarm]",
+    "probes from each of your containers": (
+        "check what_users_intend_is_no_alarm_and_their_applications_notice_nothing[docker28]"
+    ),
     "follows a packet to the hop that drops it": "root_cause a_rule_that_drops_vxlan[docker28]",
     "A failed deployment rolls back": "take_back what_fails_last_of_all[docker28]",
     "even after Ctrl-C": "interrupt ctrl_c_is_repaired_by_the_next_run[docker28]",
