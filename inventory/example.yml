@@ -107,3 +107,12 @@ networks:
         slots: 4              # equal parts of the range, one per host; default: 16, or more if needed
         ranges: {web2: 10.0.50.192/26}   # a host's own range, instead of its slot
         reserved: {printer: 10.0.50.131} # never allocated
+
+# What `overweave check` and the monitor expect: docs/check.md.
+check:
+  egress: []                  # HOST:PORT, or HOST for a ping, that containers must reach; 20 at most
+  accept:                     # what is intended; 200 entries at most
+    - finding: egress.fleet   # the name of a check, or its part before the dot
+      hosts: [web1]           # default: all
+      containers: [batch-*]   # names, with wildcards; default: all
+      reason: they get no egress   # shown in reports
