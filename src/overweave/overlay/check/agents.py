@@ -1,4 +1,4 @@
-"""Talks to `agent.check` on many hosts at once."""
+"""Talks to the programs that answer requests on hosts: to one, or to `agent.check` on many hosts at once."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 from overweave.agent.records import encode, parse
 from overweave.core.printable import one_line
+from overweave.core.protocols import Reader
 from overweave.overlay.session import Session
 from overweave.remote.agent import NO_PYTHON, Program
 
@@ -30,14 +31,35 @@ class _Report:
             self.failed = one_line(" ".join(words[1:]), 200) or "it gave no reason"
 
 
+class Agent:
+    """A program of `overweave.agent` that answers as `agent.check` does. Raises `ConnectionProblem`."""
+
+    def __init__(self, session: Session, host: Reader, program: str, *arguments: str) -> None:
+        self._session, token = session, secrets.token_hex(8)
+        self._program = Program(host, program, token, arguments, _Report(), seconds=LIFE_SECONDS, limit=LIMIT)
+
+    def ask(self, name: str, *arguments: object) -> Any:
+        """The answer, which is not trusted. Raises `ValueError` with the reason if there is none."""
+        program, session = self._program, self._session
+        program.report = report = _Report()
+        program.tell([encode([name, *arguments])])
+        program.listen(lambda it: bool(it.answer or it.failed), ANSWER_SECONDS, session.clock, session.cancel)
+        if not report.answer:
+            silent = "the agent has ended" if program.ended else f"no answer within {ANSWER_SECONDS} s"
+            raise ValueError(NO_PYTHON if program.no_python else report.failed or silent)
+        return parse(report.answer)
+
+    def close(self) -> None:
+        self._program.close()
+
+
 class Agents:
     """``lost`` says for each host why its agent does not answer. It is not asked again."""
 
     def __init__(self, session: Session) -> None:
         self.lost: dict[str, str] = {}
-        self._session, self._token = session, secrets.token_hex(8)
-        self._hosts = dict(session.hosts)
-        self._programs: dict[str, Program[_Report]] = {}
+        self._session, self._hosts = session, dict(session.hosts)
+        self._agents: dict[str, Agent] = {}
 
     def ask(
         self, name: str, arguments: Mapping[str, Sequence[object]], read: Callable[[Any], T]
@@ -47,28 +69,16 @@ class Agents:
         answers: dict[str, T] = {}
 
         def one(host: str) -> None:
+            if host not in self._agents:
+                self._agents[host] = Agent(self._session, self._hosts[host], "check")
             try:
-                answers[host] = read(parse(self._call(host, encode([name, *arguments[host]]))))
+                answers[host] = read(self._agents[host].ask(name, *arguments[host]))
             except (ValueError, TypeError) as e:
                 self.lost[host] = one_line(e, 200)
 
         self._session.each([host for host in arguments if host not in self.lost], one).all()
         return {host: answers[host] for host in arguments if host in answers}
 
-    def _call(self, host: str, request: str) -> str:
-        if host not in self._programs:
-            self._programs[host] = Program(
-                self._hosts[host], "check", self._token, (), _Report(), seconds=LIFE_SECONDS, limit=LIMIT
-            )
-        program, session = self._programs[host], self._session
-        program.report = report = _Report()
-        program.tell([request])
-        program.listen(lambda it: bool(it.answer or it.failed), ANSWER_SECONDS, session.clock, session.cancel)
-        if not report.answer:
-            silent = "the agent has ended" if program.ended else f"no answer within {ANSWER_SECONDS} s"
-            raise ValueError(NO_PYTHON if program.no_python else report.failed or silent)
-        return report.answer
-
     def close(self) -> None:
-        for program in self._programs.values():
-            program.close()
+        for agent in self._agents.values():
+            agent.close()
