@@ -50,6 +50,7 @@ def test_a_deployment_ends_with_a_green_matrix(first):
         r"\(dns, icmp, udp, connect, tcp, mtu, vxlan\)(, between .*)?\n"
         r"(cells: .* slow\n)?"
         r"(round trip: median .* ms, worst .* ms \(host\d -> host\d\)\n)?"
+        r"egress from the anchors: 3 passed\n"
         r"through VXLAN: VNI \d+, 3 VTEPs, \d+ packets out and \d+ in while it was checked\n",
         evidence,
     )

@@ -39,8 +39,11 @@ def doctor(c: FleetContext, options: Options = CHECKING) -> None:
 
     Finds a split gossip, engines that the store does not know, stale endpoints, addresses that two containers
     have, FDB and neighbour entries that are missing or wrong, and VXLAN interfaces that a killed engine left.
-    Read-only. Probes the paths between hosts only if they have lost each other: `fab validate-overlay` tests
-    every pair. Exit code 1 if something is wrong; `fab repair` fixes what has a known cause.
+    Read-only. Probes the paths between hosts only if they have lost each other. Exit code 1 if something is
+    wrong; `fab repair` fixes what has a known cause.
+
+    It finds known causes only. `fab check` also sends packets from each container, so it notices a fault
+    whatever its cause.
 
     Example: fab doctor -H host1,host2
     """

@@ -49,8 +49,8 @@ def deploy_overlay(
     Make one proven overlay network across all hosts.
 
     Runs preflight and prints the plan. Then changes only what differs, with a health gate after each batch:
-    a host that fails it is rolled back. At the end, tests every pair of hosts in both directions. A second
-    run on the same hosts changes nothing.
+    a host that fails it is rolled back. At the end, tests every pair of hosts in both directions, and that
+    containers reach the outside. A second run on the same hosts changes nothing.
 
     Example: fab deploy-overlay -H host1,host2
     """
@@ -73,9 +73,9 @@ def deploy_overlay(
             progress("", f"{len(deployed.done.islands)} gossip islands were healed, without a restart")
         if matrix is None and files.need_proof:
             # Imported late: a run with nothing to do would wait for sixty modules.
-            from overweave.overlay.changes import proven
+            from overweave.overlay.changes import proven_with_egress
 
-            matrix = proven(session, deployed.facts)
+            matrix = proven_with_egress(session, deployed.facts)
         if matrix is None:
             note = "nothing to do: everything is as wanted, and proven since the engines last started"
             files.show_no_proof(note, report("deployment", changed=False))
@@ -121,7 +121,7 @@ def conclude(
     **more: Any,
 ) -> None:
     """Show a proof, and the hosts that it lacks. Raises `Exit` if it is red."""
-    if matrix.alone and not missing:
+    if matrix.alone and not missing and not matrix.failed:
         files.show_no_proof(matrix.summary, data.matrix(matrix) | more)
     else:
         files.show(matrix, missing, **more)
@@ -176,6 +176,9 @@ def validate_overlay(
     packet that must not be fragmented, the FDB entries), and between their hosts. Names the cause and the
     remedy of each failure. Changes nothing. Exit code 1 if a test fails.
 
+    It tests between Overweave's own containers. `fab check` also measures from yours: their peers, names,
+    egress and published ports.
+
     Example: fab validate-overlay -H host1,host2 --check 'dns|icmp'
     """
     # Imported late: a deployment with nothing to do would wait for them.
@@ -190,6 +193,8 @@ def validate_overlay(
     chosen = choose(check, exclude, timeout=timeout, repeat=repeat, fresh=new_containers)
     with start(c, options, skip_unreachable=True) as task:
         conclude(task.gather(prove), task.files, task.progress, task.session.not_asked)
+        if not task.session.not_asked:
+            task.progress("", "next: `fab check` also tests your own containers, egress and published ports")
 
 
 @cluster_task(section=Section.INSPECT, featured=4, read_only=True)

@@ -9,12 +9,16 @@ from typing import NoReturn, cast
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
+from overweave.core.parallel import meanwhile
 from overweave.core.protocols import unless_gone
 from overweave.core.store_protocols import KeyValue
+from overweave.overlay.check.egress import measure_egress, with_egress
 from overweave.overlay.doctor import repair
 from overweave.overlay.proof.again import prove_until_settled
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import CHECKS, Matrix, Pair
+from overweave.overlay.proof.place import running_anchors
+from overweave.overlay.proof.proof_record import record
 from overweave.overlay.proof.run import prove
 from overweave.remote.apply.fleet_context import Done, StepContext
 from overweave.remote.apply.run import apply
@@ -82,7 +86,9 @@ def red_pairs(red: Sequence[Pair]) -> str:
     return ", ".join(f"{p.source} -> {p.target} ({' '.join(p.failed)})" for p in red[:10])
 
 
-def proven(session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY) -> Matrix:
+def proven(
+    session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY, *, recording: bool = True
+) -> Matrix:
     """The proof after a change. `again.prove_until_settled` says what follows a red one.
 
     An engine keeps the FDB entry of a container that is gone. If another host gets the container's address,
@@ -91,12 +97,22 @@ def proven(session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY) -
     """
     known = [facts]
     return prove_until_settled(
-        lambda: prove(session, known.pop() if known else gather_facts(session), choice),
+        lambda: prove(session, known.pop() if known else gather_facts(session), choice, recording=recording),
         lambda: repair.repair_entries(session, step_context(session)),
         clock=session.clock,
         progress=session.progress,
         seconds=backend_of(session.fleet).convergence_seconds,
     )
+
+
+def proven_with_egress(session: Session, facts: FleetFacts) -> Matrix:
+    """The proof at the end of a deployment. Egress is measured once, beside the pairs: it waits by itself
+    until a failure has lasted, and does not depend on engines that learn of each other late."""
+    egress = meanwhile(lambda: measure_egress(session, facts))
+    matrix = with_egress(proven(session, facts, recording=False), egress())
+    if running_anchors(facts):
+        record(session, session.found, matrix, whole=True, deployment=True)
+    return matrix
 
 
 def bring_back_anchors(session: Session, plan: Plan, failed: OverweaveError) -> None:

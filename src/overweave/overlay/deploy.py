@@ -62,7 +62,7 @@ def deploy(
     if not plan and is_proven(session, facts):
         return Deployment(plan, done, None, facts)
     # Imported late: a run with nothing to do would wait for sixty modules.
-    from .changes import apply_plan, bring_back_anchors, proven
+    from .changes import apply_plan, bring_back_anchors, proven_with_egress
 
     def carry_out(plan: Plan) -> None:
         before(plan)
@@ -82,7 +82,7 @@ def deploy(
         return make(replace(facts, survey=surveyed.survey, bottleneck=surveyed.bottleneck))
 
     converge(plan, carry_out, plan_again)
-    return Deployment(plan, done, proven(session, facts), facts)
+    return Deployment(plan, done, proven_with_egress(session, facts), facts)
 
 
 def preflight(session: Session, *, replace_network: bool = False) -> tuple[Preflight, FleetFacts]:

@@ -73,7 +73,7 @@ def test_commands_come_first_and_every_task_has_its_group():
     assert out.splitlines()[2] == "Start here:"
     tasks = collect(ROOT)
     sections = help.sections(tasks, tasks.task_names)
-    assert sections[Section.START][1] == "deploy-overlay"
+    assert sections[Section.START][:3] == ["check", "preflight", "deploy-overlay"]
     assert Section.OTHERS not in sections
     assert sum(map(len, sections.values())) == len(tasks.task_names)
 

@@ -33,6 +33,7 @@ def matrix(result: Matrix) -> Data:
         "isolation": [keys(probe, "from to reached") for probe in result.isolation],
         "outside": [keys(probe, "from to reached wanted") for probe in result.outside],
         "clear": _clear(result) if result.traffic else None,
+        "egress": [keys(one, "from to state detail") for one in result.egress],
     }
 
 

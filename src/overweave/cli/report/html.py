@@ -91,6 +91,9 @@ def _page_data(result: Matrix, at: datetime) -> dict[str, Any]:
             [one_line(tried.source), one_line(tried.target), one_line(tried.reached)]
             for tried in result.isolation
         ],
+        "egress": [
+            [*map(one_line, (one.source, one.target, one.state, one.detail))] for one in result.egress
+        ],
         "encryption": result.encryption if result.traffic else "",
         "traffic": [
             [one_line(host), sent.clear, sent.encrypted, one_line(sent.wrong)]

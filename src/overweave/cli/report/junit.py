@@ -12,7 +12,7 @@ from itertools import permutations
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from overweave.core.printable import NOTICE, one_line
-from overweave.overlay.proof.matrix import UNDERLAY, Matrix, Verdict
+from overweave.overlay.proof.matrix import PASSED, UNDERLAY, Matrix, Verdict
 from overweave.remote.audit import stamp
 
 from .numbers import finite
@@ -51,6 +51,13 @@ def junit(result: Matrix, at: datetime) -> str:
             suite = _suite(root, result, check, check, at)
             for name, failure in cases:
                 _case(suite, name, failure=failure)
+    if result.egress:
+        suite = _suite(root, result, "egress", "egress", at)
+        for one in result.egress:
+            failure = (one.detail or FAILED) if one.failed else ""
+            case = _case(suite, f"{one.source} -> {one.target}", failure=failure)
+            if not one.failed and one.state != PASSED:
+                SubElement(case, "skipped", message=one_line(f"{one.state}: {one.detail}"))
     return _document(root)
 
 

@@ -18,7 +18,19 @@ from overweave.core.grouping import grouped
 from overweave.core.not_asked import were_not_asked
 from overweave.core.printable import one_line
 from overweave.core.wording import counted, listed_first
-from overweave.overlay.proof.matrix import RING, RING_ABOVE, Cause, Cell, Matrix, Pair, Verdict, shown_detail
+from overweave.overlay.proof.matrix import (
+    EGRESS_STATES,
+    FAILED,
+    RING,
+    RING_ABOVE,
+    UNMEASURED,
+    Cause,
+    Cell,
+    Matrix,
+    Pair,
+    Verdict,
+    shown_detail,
+)
 
 from .numbers import Trouble, label, loss, milliseconds, percent, slowest, trip
 from .summed_up import in_json, more, named, split
@@ -65,6 +77,7 @@ def matrix(result: Matrix, width: int = WIDTH, not_asked: Sequence[str] = ()) ->
             *_isolation_lines(result),
             *_clear_lines(result),
             *_outside_lines(result),
+            *_egress_lines(result),
             *_evidence(result),
         ]
     )
@@ -262,6 +275,19 @@ def _clear_lines(result: Matrix) -> Iterator[Text]:
         f"clear: {counted(result.clear, 'packet')}, {result.encrypted} encrypted ({result.encryption})",
         style=BAD if result.clear or not result.encrypted else "",
     )
+
+
+def _egress_lines(result: Matrix) -> Iterator[Text]:
+    """What failed is among the causes."""
+    count = Counter(one.state for one in result.egress)
+    if words := [
+        f"{count[state]} {state}" for state in EGRESS_STATES if count[state] and state != UNMEASURED
+    ]:
+        yield Text(f"egress from the anchors: {', '.join(words)}", style=BAD if count[FAILED] else "")
+    unmeasured = grouped((one.detail, one.source) for one in result.egress if one.state == UNMEASURED)
+    for why, hosts in list(unmeasured.items())[:NAMED]:
+        yield Text(f"egress was not measured on {named([*map(one_line, hosts)])}: {one_line(why)}", style=ODD)
+    yield from in_json(sum(map(len, list(unmeasured.values())[NAMED:])), "more hosts")
 
 
 def _evidence(result: Matrix) -> Iterator[Text]:

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime
 
 from overweave.core.printable import one_line
-from overweave.overlay.proof.matrix import Matrix, Verdict
+from overweave.overlay.proof.matrix import FAILED, PASSED, Matrix, Verdict
 
 from .numbers import finite
 
@@ -21,6 +21,7 @@ METRICS = {
     "overweave_pair_green": "Whether a directed pair passed all checks on the overlay that were asked for.",
     "overweave_packets_in_clear": "Packets of an encrypted overlay that a host sent in clear.",
     "overweave_packets_encrypted": "Encrypted packets that a host sent to the others meanwhile.",
+    "overweave_egress_ok": "Whether the anchor of a host reached a target outside the overlay.",
     "overweave_proof_green": "Whether every directed pair was measured and is green.",
     "overweave_proof_incomplete": "1 with the reason if the run could not test all hosts; else absent.",
     "overweave_proof_seconds": "How long the proof took.",
@@ -65,6 +66,13 @@ def _samples(result: Matrix, at: datetime, reason: str) -> Iterator[tuple[str, M
     for host, sent in result.traffic.items():
         yield "overweave_packets_in_clear", network | {"host": host}, sent.clear
         yield "overweave_packets_encrypted", network | {"host": host}, sent.encrypted
+    for one in result.egress:
+        if one.state in (PASSED, FAILED):
+            yield (
+                "overweave_egress_ok",
+                network | {"source": one.source, "target": one.target},
+                not one.failed,
+            )
     yield "overweave_proof_green", network, result.green
     if reason:
         yield "overweave_proof_incomplete", network | {"reason": reason}, 1

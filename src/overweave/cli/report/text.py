@@ -194,7 +194,7 @@ def checkup(result: Checkup) -> RenderableType:
     """Whether something is wrong, and then each finding with its reason and its remedy."""
     found = [fault.finding for fault in result.faults]
     headline = Text.assemble(health(result.healthy), f": {_totals(result.hosts, found, result.seconds)}")
-    unproven = Text("No packets were sent. Run `fab validate-overlay` to test the connections.", style="dim")
+    unproven = Text("No packets were sent. Run `fab check` to test from each container.", style="dim")
     return Group(headline, *findings(found), *([unproven] if result.healthy else []))
 
 

@@ -29,6 +29,7 @@ ESP, WIREGUARD = "ESP", "WireGuard"
 SLOW_FACTOR, SLOW_MILLISECONDS, SLOW_LOSS = 5.0, 10.0, 0.05
 ANCHORS = "containers that stand on the network"
 """`Matrix.between` of a proof between the anchors, as JSON reports have it."""
+EGRESS_STATES = FAILED, PASSED, ACCEPTED, UNMEASURED = "failed", "passed", "accepted", "unmeasured"
 
 
 class Cell(StrEnum):
@@ -153,6 +154,21 @@ class Outside:
 
 
 @frozen
+class Egress:
+    """Whether the anchor on the host ``source`` reaches a ``target`` outside the overlay. ``state`` is one of
+    `EGRESS_STATES`, and ``detail`` says why it has not passed."""
+
+    source: str
+    target: str
+    state: str
+    detail: str = ""
+
+    @property
+    def failed(self) -> bool:
+        return self.state == FAILED
+
+
+@frozen
 class Traffic:
     """What a host sent to the others while an encrypted overlay was tested. Others on the path can read its
     ``clear`` packets; ``seen`` describes the first ones. ``problem`` says why the counts prove nothing, "" if
@@ -181,7 +197,8 @@ class Matrix:
     ``encryption`` names what encrypts the packets between the hosts, "" if the overlay is not said to be
     encrypted or if that was not to be checked. ``traffic`` has what each host sent meanwhile.
 
-    ``closed`` are drained and paused nodes, with their availability. They are not among the ``hosts``."""
+    ``closed`` are drained and paused nodes, with their availability. They are not among the ``hosts``.
+    Only a deployment measures ``egress``."""
 
     network: str
     hosts: tuple[str, ...]
@@ -198,6 +215,7 @@ class Matrix:
     encryption: str = ""
     traffic: Mapping[str, Traffic] = field(default_factory=dict)
     closed: Mapping[str, str] = field(default_factory=dict)
+    egress: tuple[Egress, ...] = ()
 
     @property
     def green(self) -> bool:
@@ -212,6 +230,7 @@ class Matrix:
         wanted = {(a, b) for a in self.hosts for b in self.hosts if a != b}
         whole = wanted == {(p.source, p.target) for p in self.pairs if not p.failed}
         missed = any(outside.wanted and not outside.reached for outside in self.outside)
+        missed |= any(one.failed for one in self.egress)
         leaks = any(sent.wrong for sent in self.traffic.values())
         return not whole or missed or leaks or any(isolation.reached for isolation in self.isolation)
 

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import json
 
 from overweave.core.command import change_script, query_script
+from overweave.core.errors import StoreError
 from overweave.core.parallel import each
 from overweave.overlay.backend import backend_of
 from overweave.overlay.session import Session
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.fleet import FleetFacts
+
+from .matrix import Matrix
 
 PROOF_RECORDS = "/var/lib/overweave/proven"
 """Where hosts keep the fingerprints of proofs, unless their backend does: a file for each network."""
@@ -18,6 +22,9 @@ NOTE = """\
 if [ "$3" ]; then mkdir -p "$1" && printf %s "$3" > "$1/$2"; else rm -f "$1/$2"; rmdir "$1" 2> /dev/null; fi
 true
 """
+NO_EGRESS = b"egress failed"
+"""In place of a fingerprint. Only a deployment replaces it: after a proof of the pairs alone, the next
+deployment would have nothing to do, and end green without a second test of egress."""
 
 
 def fingerprint(session: Session, facts: FleetFacts) -> str:
@@ -28,6 +35,22 @@ def fingerprint(session: Session, facts: FleetFacts) -> str:
         started = host.unit.started if isinstance(host.unit, Unit) else 0
         states.append((host.identity.machine_id, started, network.id if network else ""))
     return hashlib.sha256(json.dumps(sorted(states)).encode()).hexdigest()
+
+
+def record(
+    session: Session, facts: FleetFacts, matrix: Matrix, *, whole: bool, deployment: bool = False
+) -> None:
+    """Record a green proof that is ``whole``, and forget the last one after a red proof."""
+    backend = backend_of(session.fleet)
+    with contextlib.suppress(StoreError):
+        if not deployment and backend.has_proof(session, facts, NO_EGRESS):
+            return
+        if any(one.failed for one in matrix.egress):
+            backend.write_proof(session, NO_EGRESS)
+        elif matrix.failed:
+            forget_proof(session)
+        elif matrix.green and whole:
+            backend.write_proof(session, fingerprint(session, facts).encode())
 
 
 def forget_proof(session: Session) -> None:

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Mapping
 from dataclasses import replace
 
-from overweave.core.errors import StoreError
 from overweave.overlay.addresses import vxlan_port
-from overweave.overlay.backend import backend_of
 from overweave.overlay.doctor.lower_layers import outages
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import measure_paths
@@ -24,7 +21,7 @@ from .choice import OVERLAY_ONLY, Choice
 from .diagnose import causes, with_lower_layers
 from .matrix import UNDERLAY, Matrix
 from .place import Place, find_place
-from .proof_record import fingerprint, forget_proof
+from .proof_record import record
 from .repeated import merged
 
 
@@ -56,11 +53,7 @@ def prove(
         matrix = replace(matrix, causes=with_lower_layers(matrix.causes, below, relays_of(now)))
     # Nobody would ever remove the record of a network that Overweave has not deployed.
     if recording and place.anchors:
-        with contextlib.suppress(StoreError):
-            if matrix.green and choice.whole:
-                backend_of(session.fleet).write_proof(session, fingerprint(session, facts).encode())
-            elif matrix.failed:
-                forget_proof(session)
+        record(session, facts, matrix, whole=choice.whole)
     return matrix
 
 

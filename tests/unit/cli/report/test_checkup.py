@@ -36,7 +36,7 @@ def sick():
 def test_of_a_healthy_fleet_it_is_told_what_was_not_tried():
     assert shown(text.checkup(checkup(Overlay()))) == (
         "healthy: 3 hosts in 1.2 s: nothing found\n"
-        "No packets were sent. Run `fab validate-overlay` to test the connections.\n"
+        "No packets were sent. Run `fab check` to test from each container.\n"
     )
 
 

@@ -19,6 +19,11 @@ function summary() {
     const reached = proof.isolation.filter((tried) => tried[2]).length;
     numbers.push(["isolation", reached ? `${reached} BROKEN` : "kept", plural(proof.isolation.length, "attempt")]);
   }
+  if (proof.egress.length) {
+    const count = (state) => proof.egress.filter((row) => row[2] === state).length;
+    const others = ["accepted", "unmeasured"].filter(count).map((state) => `${count(state)} ${state}`);
+    numbers.push(["egress", count("failed") ? `${count("failed")} FAILED` : `${count("passed")} passed`, others.join(", ")]);
+  }
   if (proof.traffic.length) {
     const sum = (column) => proof.traffic.reduce((total, row) => total + row[column], 0);
     numbers.push(["in clear", plural(sum(1), "packet"), `${sum(2).toLocaleString("en")} encrypted`]);
@@ -45,6 +50,7 @@ function more() {
     byId("more").append(make("div", [make("h2", "Not checked"), make("p", `${proof.impossible.join(", ")}, and the underlay of these hosts: there is no Python on ${proof.withoutPerl.join(", ")}.`)]));
   }
   if (proof.isolation.length) byId("more").append(folded("Isolation", ["from", "must not reach", "answered"], proof.isolation.map(([a, b, c]) => [a, b, c || "nothing"]), proof.isolation.some((tried) => tried[2])));
+  if (proof.egress.length) byId("more").append(folded("Egress from the anchors", ["from", "to", "result", "why"], proof.egress, proof.egress.some((row) => row[2] === "failed")));
   if (proof.traffic.length) byId("more").append(folded(`Packets between the hosts (${proof.encryption})`, ["from", "in clear", "encrypted", "wrong"], proof.traffic.map(([a, b, c, d]) => [a, b, c, d || "nothing"]), proof.traffic.some((row) => row[3])));
   if (proof.evidence.length) byId("more").append(folded("VXLAN devices while it was checked", ["host", "VNI", "VTEP", "packets out", "packets in"], proof.evidence, false));
 }
