@@ -32,7 +32,7 @@ DESTROYING = HOSTS.plus("wait_lock", "network", "yes", "dry_run")
 
 @cluster_task(
     section=Section.START,
-    featured=5,
+    featured=6,
     help={"dead": "hosts that are gone for good, with commas"},
 )
 def destroy_overlay(c: FleetContext, options: Options = DESTROYING, dead: str = "") -> None:

@@ -197,7 +197,7 @@ def validate_overlay(
             task.progress("", "next: `fab check` also tests your own containers, egress and published ports")
 
 
-@cluster_task(section=Section.INSPECT, featured=4, read_only=True)
+@cluster_task(section=Section.INSPECT, read_only=True)
 def plan_overlay(c: FleetContext, options: Options = PLANNING, batch: str = "") -> None:
     """
     Show what deploy-overlay would change and restart.

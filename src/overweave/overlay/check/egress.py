@@ -18,7 +18,10 @@ from .probes import Probed, probe
 
 ANOTHER_HOST = "another host"
 NO_ADDRESS = "no other host has an IPv4 address, and the inventory lists no target"
-FIX = "run `fab check`: it shows where the packets stop. If this is intended, list it under `check: accept:`"
+FIX = (
+    "`fab check` shows where the packets stop. If that is intended, add "
+    "`check: {accept: [{finding: egress}]}` to the inventory"
+)
 
 
 def measure_egress(session: Session, facts: FleetFacts) -> tuple[Egress, ...]:
