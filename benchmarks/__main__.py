@@ -31,7 +31,7 @@ from .tools import (
     install_revision,
 )
 
-WITHOUT_HOSTS = ("startup", "growth")
+MODES = ("startup", "growth", "check", "monitor", "churn")
 CURVE = "3,10,25,50"
 PICTURE = ROOT / "docs/speed.svg"
 ABOUT = """\
@@ -45,7 +45,12 @@ three servers, tokens and certificates. It needs OpenSSL 3.
 
 The working tree and a git revision in turns, with ratios: scripts/bench --against main --engine 28
 A large fleet, with the tool's peak memory: scripts/bench --hosts 100 --engine 28 --tools overweave --runs 1
-Without hosts, each with a --help of its own: scripts/bench startup, scripts/bench growth
+
+Each with a --help of its own:
+  scripts/bench startup, scripts/bench growth   without hosts
+  scripts/bench check                           how long `check` takes, and how that grows with containers
+  scripts/bench monitor                         the monitor's CPU time and memory, and how soon it is red
+  scripts/bench churn                           false alarms while containers start and stop
 """
 
 
@@ -101,7 +106,7 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
         "--inventory", type=int, nargs="?", const=10_000, metavar="N",
         help="read inventories of N hosts in each format, without a lab (default: 10000)",
     )  # fmt: skip
-    parser.add_argument("--subnet", default="10.98.0.0/24", help="of the lab (default: 10.98.0.0/24)")
+    parser.add_argument("--subnet", default=bed.SUBNET, help="of the lab (default: %(default)s)")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the result there, too")
     wanted = parser.parse_args(words)
     if wanted.against:
@@ -118,7 +123,7 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
 
 
 def main(words: Sequence[str]) -> int:
-    if words and words[0] in WITHOUT_HOSTS:
+    if words and words[0] in MODES:
         return int(import_module(f"{__package__}.{words[0]}").main(words[1:]))
     wanted = arguments(words)
     # Whatever is compiled or cached at a first start is not what is measured.

@@ -12,7 +12,7 @@ from overweave.inventory import load
 from overweave.lab import Lab, faults
 from overweave.lab.recipe import DEFAULT
 
-NAME = "bench"
+NAME, SUBNET = "bench", "10.98.0.0/24"
 SETTLE = 3
 """Seconds after boot, so that what a host still starts does not weigh on whoever comes first."""
 

@@ -25,8 +25,15 @@ class Target:
 
     def __str__(self) -> str:
         verdict = {True: "met", False: "MISSED", None: "not measured"}[self.met]
-        value = "" if self.value is None else f"{self.value:.2f} {self.unit}, "
+        digits = 0 if self.unit == "times" else 2
+        value = "" if self.value is None else f"{self.value:.{digits}f} {self.unit}, "
         return f"{self.what}: {value}at most {self.limit:g} {self.unit}: {verdict}"
+
+
+def conclude(*reached: Target) -> int:
+    """Print the targets. Returns the exit code: 1 unless all are met."""
+    print("\ntargets", *reached, sep="\n  ")
+    return int(not all(target.met for target in reached))
 
 
 def targets(series: Series) -> list[Target]:

@@ -1,0 +1,81 @@
+"""What the monitor costs on three hosts with many containers each, and how soon it turns red."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+
+from overweave.agent.monitor import INTERVAL_SECONDS
+from overweave.agent.survey import YOUNG_SECONDS
+from overweave.lab import LabHost
+from overweave.lab.waiting import wait_for
+
+from .targets import Target, conclude
+from .workload import Workload, deployed, is_healthy, journal, must, parser_of, usage
+
+HOSTS, SCRAPE_SECONDS = 3, 15
+INSIDE = "nsenter --net=$(docker inspect -f '{{.NetworkSettings.SandboxKey}}' host1-0)"
+RULES = {
+    "VXLAN is dropped": "iptables -%s INPUT -p udp --dport 4789 -j DROP",
+    "large packets are lost": "iptables -%s INPUT -p udp --dport 4789 -m length --length 1400: -j DROP",
+    "no egress": "iptables -%s DOCKER-USER -i docker_gwbridge -j DROP",
+    "one container has no resolver": f"{INSIDE} iptables -%s INPUT -d 127.0.0.11 -j DROP",
+    "the host is cut off": "iptables -%s INPUT ! -i lo -j DROP",
+}
+ENGINE = "kill -%s $(systemctl show --property=MainPID --value docker.service)"
+FAULTS = {"the engine hangs": (ENGINE % "STOP", ENGINE % "CONT")}
+FAULTS = {name: (rule % "I", rule % "D") for name, rule in RULES.items()} | FAULTS
+"""Each with the script that makes it on the first host, and the one that ends it."""
+
+
+def main(words: Sequence[str]) -> int:
+    parser = parser_of("monitor", __doc__)
+    parser.add_argument("--containers", type=int, default=50, help="on each host (default: %(default)s)")
+    parser.add_argument("--seconds", type=int, default=120, help="to measure its cost (default: %(default)s)")
+    wanted = parser.parse_args(words)
+    with deployed(HOSTS, wanted.subnet, "--monitor") as workload:
+        workload.start(range(wanted.containers))
+        time.sleep(YOUNG_SECONDS + INTERVAL_SECONDS)
+        workload.wait_until_healthy()
+        share = _share_of_a_core(workload.hosts, wanted.seconds)
+        print(f"{share:.2f} % of a core with {wanted.containers} containers", flush=True)
+        delays = {}
+        for name, (make, end) in FAULTS.items():
+            delays[name] = _until_red(workload, make, end)
+            print(f"{name}: red after {delays[name]:.1f} s", flush=True)
+        peak = max(usage(host).peak_megabytes for host in workload.hosts)
+    return conclude(
+        Target("processor time of the busiest monitor", 1, "% of a core", share),
+        Target("its peak memory", 30, "MB", peak),
+        Target("from a fault to red, the slowest", 20, "s", max(delays.values())),
+    )
+
+
+def _share_of_a_core(hosts: Sequence[LabHost], seconds: int) -> float:
+    """In percent, of the busiest monitor, while all are scraped."""
+    began, before = time.monotonic(), [usage(host).seconds for host in hosts]
+    while (left := began + seconds - time.monotonic()) > 0:
+        time.sleep(min(left, SCRAPE_SECONDS))
+        if red := [host.name for host in hosts if not is_healthy(host)]:
+            raise SystemExit(f"the monitor of {red[0]} is red without a fault")
+    passed = time.monotonic() - began
+    return 100 * max(usage(host).seconds - its for host, its in zip(hosts, before, strict=True)) / passed
+
+
+def _until_red(workload: Workload, make: str, end: str) -> float:
+    """Seconds from a fault to red on its host. It begins at the worst time: when a round has just ended."""
+    host = workload.hosts[0]
+    last = _last_round(host)
+    wait_for(lambda: _last_round(host) != last, 60, "a round")
+    must(host, "sh", "-ec", make)
+    began = time.time()
+    wait_for(lambda: not is_healthy(host), 120, "a red monitor")
+    red = next(at for at, line in journal(host, began) if line.startswith("NOT healthy"))
+    must(host, "sh", "-ec", end)
+    wait_for(lambda: not workload.fab("check").status, 300, "a healthy fleet")
+    workload.wait_until_healthy()
+    return red - began
+
+
+def _last_round(host: LabHost) -> str:
+    return must(host, "curl", "--silent", "127.0.0.1:9789/metrics").rpartition("round_timestamp_seconds")[2]
