@@ -17,18 +17,23 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from .loop import Loop
 from .monitor_peers import Neighbours, answer, fetch
-from .monitor_state import STOPPED, WARNING, State, changes, metrics
+from .monitor_state import HANGS, STALE_SECONDS, STOPPED, WARNING, State, changes, metrics
+from .monitor_surveys import Surveys
 from .records import FAILED, NO_ENGINE, NO_PEER, SUSPECT, Host, Listing, Result, Settings, encode, parse
-from .rounds import Rounds
+from .rounds import GRACE_SECONDS, Rounds
 from .server import Server
-from .survey import EngineError, Survey, Surveyor
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-INTERVAL_SECONDS, RETRY_SECONDS = 8, 1
-"""From the start of a round to the next one; and the pause before a round that confirms a failure."""
-STATE_FILE, TEXTFILE = "state.json", "overweave.prom"
+INTERVAL_SECONDS = 8
+"""From the start of a round to the next one."""
+FRESH_SECONDS = 1
+"""The greatest age of the listings with which a failure is confirmed."""
+HOLD_SECONDS = 20
+"""So long after its start or its last failure, a suspect keeps a monitor from turning healthy."""
+LEAST_KEY_BYTES = 16
+STATE_FILE, TEXTFILE = "state.json", "overweave-monitor.prom"
 
 
 class Config(NamedTuple):
@@ -42,29 +47,6 @@ class Config(NamedTuple):
     peer_port: int
 
 
-class Surveys:
-    """The host's latest survey, for the rounds and for the other monitors."""
-
-    def __init__(self, host: str) -> None:
-        self._surveyor, self._lock = Surveyor(host), threading.Lock()
-        self._latest, self._problem, self._time = Survey(), "", float("-inf")
-
-    def get(self, seconds: float) -> tuple[Survey, str]:
-        """One of at most this age, and why the engine gave none; "" if it did."""
-        with self._lock:
-            if time.monotonic() - self._time > seconds:
-                try:
-                    self._latest, self._problem = self._surveyor.survey(), ""
-                except EngineError as e:
-                    self._latest, self._problem = Survey(), str(e)
-                self._time = time.monotonic()
-            return self._latest, self._problem
-
-    def listing(self, seconds: float) -> Listing | None:
-        survey, problem = self.get(seconds)
-        return None if problem else survey.listing
-
-
 class Monitor:
     def __init__(self, config: Config, key: bytes, folder: str) -> None:
         self._config, self._key, self._folder = config, key, folder
@@ -73,6 +55,9 @@ class Monitor:
         self._neighbours = Neighbours(config.settings.others)
         self._state, self._publishing = State(self._host), threading.RLock()
         self._unwritten: set[str] = set()
+        # Not the time of day, which may jump.
+        self._last_round = self._last_red = time.monotonic()
+        self._suspects: list[Result] = []
 
     def run(self) -> None:
         config, scraping, peers = self._config, Loop(), Loop()
@@ -85,28 +70,37 @@ class Monitor:
         self._publish(self._state)
         _notify("READY=1")
         try:
-            confirming = False
             while True:
-                started = time.monotonic()
-                confirming = any(result.state == SUSPECT for result in self._round(confirming))
+                pause = self._round()
                 _notify("WATCHDOG=1")
-                left = 0 if confirming else started + INTERVAL_SECONDS - time.monotonic()
-                time.sleep(max(left, RETRY_SECONDS))
+                time.sleep(pause)
         finally:
             self._publish(self._state._replace(why=STOPPED))
 
-    def _round(self, confirming: bool) -> list[Result]:
+    def _round(self) -> float:
+        """Returns the seconds until the next one."""
         started = time.monotonic()
-        others, more = self._ask(self._neighbours.now, RETRY_SECONDS if confirming else INTERVAL_SECONDS + 1)
-        survey, problem = self._surveys.get(RETRY_SECONDS)
+        age = FRESH_SECONDS if self._suspects else INTERVAL_SECONDS + 1
+        others, more = self._ask(self._neighbours.now, age)
+        survey, problem = self._surveys.get(FRESH_SECONDS)
         if problem:
             more.append(Result(NO_ENGINE, source_host=self._host, problem=problem))
+        probing = time.monotonic()
         results = self._rounds.run(survey, others, more)
         failing = {result.target_host for result in results if result.state in (SUSPECT, FAILED)}
         self._neighbours.advance(survey.listing, others, failing)
-        seconds = time.monotonic() - started
-        self._publish(self._state.after(results, len(survey.containers), time.time(), seconds))
-        return results
+        self._suspects = [result for result in results if result.state == SUSPECT]
+        with self._publishing:
+            self._last_round = now = time.monotonic()
+            holding = now - self._last_red < HOLD_SECONDS
+            state = self._state.after(results, len(survey.containers), time.time(), now - started, holding)
+            self._last_red = now if state.failed else self._last_red
+            self._publish(state)
+        # Failures of a young container don't count yet, so one in a restart loop must not hurry the rounds.
+        young = {e.id for listing in (survey.listing, *others.values()) for e in listing.endpoints if e.young}
+        if any(young.isdisjoint((result.source_id, result.target_id)) for result in self._suspects):
+            return max(probing + GRACE_SECONDS - now, 0)
+        return max(started + INTERVAL_SECONDS - now, FRESH_SECONDS)
 
     def _ask(self, hosts: Sequence[Host], seconds: int) -> tuple[dict[str, Listing], list[Result]]:
         """The listings of other hosts, and a result for each. A host reports a dead engine itself."""
@@ -133,8 +127,8 @@ class Monitor:
 
     def _watch_rounds(self, loop: Loop) -> None:
         with self._publishing:
-            if (current := self._state.at(time.time())) != self._state:
-                self._publish(current)
+            if time.monotonic() - self._last_round > STALE_SECONDS and self._state.why != HANGS:
+                self._publish(self._state._replace(why=HANGS))
         loop.after(INTERVAL_SECONDS / 2, partial(self._watch_rounds, loop))
 
     def _publish(self, state: State) -> None:
@@ -163,7 +157,7 @@ class Monitor:
             self._unwritten.add(path)
 
     def _scraped(self, request: bytes) -> bytes | None:
-        return http(request, lambda: metrics(self._state.at(time.time())))
+        return http(request, lambda: metrics(self._state))
 
 
 def http(request: bytes, body: Callable[[], str]) -> bytes | None:
@@ -205,7 +199,8 @@ def main(config_path: str, key_path: str, folder: str) -> None:
 
     threading.excepthook = crash
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-    with open(config_path, "rb") as file, open(key_path, "rb") as key:
-        settings, *rest = parse(file.read())
-        monitor = Monitor(Config(Settings.decode(settings), *rest), key.read().strip(), folder)
-    monitor.run()
+    with open(config_path, "rb") as file, open(key_path, "rb") as key_file:
+        (settings, *rest), key = parse(file.read()), key_file.read().strip()
+    if len(key) < LEAST_KEY_BYTES:
+        raise SystemExit(f"the key in {key_path} is too short: delete it, and run `overweave deploy-overlay`")
+    Monitor(Config(Settings.decode(settings), *rest), key, folder).run()

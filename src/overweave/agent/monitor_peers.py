@@ -33,9 +33,10 @@ def answer(key: bytes, host: str, listing: Callable[[int], Listing | None], requ
     if b"\n" not in request:
         return None
     asked, _, mac = request.rstrip(b"\n").rpartition(b" ")
-    if not hmac.compare_digest(mac, _mac(key, b"ask", asked)):
+    seconds = asked.partition(b" ")[2]
+    if not (hmac.compare_digest(mac, _mac(key, b"ask", asked)) and seconds.isdigit() and len(seconds) < 5):
         return b""
-    body = encode(listing(int(asked.split()[1]))).encode()
+    body = encode(listing(int(seconds))).encode()
     return _mac(key, b"answer", asked, host.encode(), body) + b"\n" + body
 
 
@@ -55,8 +56,12 @@ def fetch(key: bytes, host: Host, port: int, seconds: int) -> Listing | None:
     mac, _, body = bytes(data).partition(b"\n")
     if not hmac.compare_digest(mac, _mac(key, b"answer", asked, host.name.encode(), body)):
         raise ValueError("it has another key, or is another host")
-    value = parse(body)
-    return None if value is None else Listing.decode(value)
+    if (value := parse(body)) is None:
+        return None
+    listing = Listing.decode(value)
+    if {e.host for e in listing.endpoints}.union(port.host for port in listing.published) - {host.name}:
+        raise ValueError("it lists containers of another host")
+    return listing
 
 
 class Neighbours:

@@ -30,14 +30,15 @@ STARTING, STOPPED, HANGS = "it is starting", "it is stopped", "it has not finish
 ERROR, WARNING, NOTICE = "<3>", "<4>", "<5>"
 """systemd takes these prefixes for a line's priority."""
 METRICS = {
-    "healthy": "1 if every probe of the last round passed, and that round is recent",
-    "containers": "Containers that were probed in the last round",
-    "probes": "Probes of the last round, by what they measure and by their result",
+    "healthy": "1 if everything was measured and passed",
+    "containers": "Containers that were probed",
+    "probes": "Probes, by what they measure and by their result",
     "probe_failed": f"1 for each of the first {MOST_SERIES} probes that failed",
-    "ports_closed": "Published ports of the next host that don't answer this host; a firewall may intend it",
+    "ports_closed": "Published ports that don't answer another host; a firewall may intend it",
     "round_seconds": "How long the last round took",
     "round_timestamp_seconds": "When the last round ended",
 }
+"""`fab check` shares these texts: node_exporter drops a metric whose help differs between two files."""
 
 
 class State(NamedTuple):
@@ -69,19 +70,28 @@ class State(NamedTuple):
         except (TypeError, OverflowError) as e:
             raise ValueError(f"this is no state of a monitor: {e}") from None
 
-    def at(self, now: float) -> State:
-        """An old verdict is none."""
-        return self._replace(why=HANGS) if self.time and now - self.time > STALE_SECONDS else self
+    @property
+    def failed(self) -> list[Result]:
+        """The first results that make the host not healthy."""
+        return [r for r in self.failures if r.state == FAILED and r.check != REMOTE_PORT]
 
-    def after(self, results: Sequence[Result], containers: int, now: float, seconds: float) -> State:
+    def at(self, now: float) -> State:
+        """For those who read a stored state: an old verdict is none."""
+        is_old = self.time and now - self.time > STALE_SECONDS and self.why != STOPPED
+        return self._replace(why=HANGS) if is_old else self
+
+    def after(
+        self, results: Sequence[Result], containers: int, now: float, seconds: float, holding: bool = True
+    ) -> State:
+        """``holding``: a suspect keeps it from turning healthy, because one fault may show as another failure
+        next, which has yet to last. Hold only for a while: a busy host may have a suspect in every round."""
         # Only `fab check` can tell a firewall that closes a port from a fault: it reads the rules.
         closed = sum(r.check == REMOTE_PORT and r.state == FAILED for r in results)
         counted = [r for r in results if r.check != REMOTE_PORT or not r.problem]
         if failed := sum(result.state == FAILED for result in counted):
             why = f"{failed} of {len(counted)} probes failed"
         else:
-            # One fault may show as another failure next, which has yet to last.
-            why = self.why if any(result.state == SUSPECT for result in counted) else ""
+            why = self.why if holding and any(result.state == SUSPECT for result in counted) else ""
         between = [r for r in counted if r.kind in (PEERS, NAMES) or r.check == NO_PEER]
         red = {result.target_host for result in between if result.state == FAILED}
         peers = {peer: (peer, when, ok) for peer, when, ok in self.peers}
@@ -110,10 +120,10 @@ def changes(before: State, after: State) -> Iterator[str]:
         yield f"{NOTICE}ended: {result.check}: {_printable(result.direction)}"
     if ended[MOST_LINES:]:
         yield f"{NOTICE}ended: {len(ended) - MOST_LINES} more"
-    if after.why and before.why in ("", STARTING) and after.why != before.why:
-        yield f"{NOTICE if after.why == STOPPED else ERROR}NOT healthy: {after.why}"
-    elif before.why and not after.why:
-        yield f"{NOTICE}healthy"
+    # Another number of failures is no other verdict.
+    if after.why != before.why and {before.why, after.why} & {"", STARTING, STOPPED, HANGS}:
+        priority = NOTICE if after.why in ("", STOPPED) else ERROR
+        yield f"{priority}NOT healthy: {after.why}" if after.why else f"{priority}healthy"
 
 
 def _printable(text: str) -> str:
@@ -122,8 +132,8 @@ def _printable(text: str) -> str:
 
 def metrics(state: State) -> str:
     """In Prometheus' text format. Their number depends neither on the containers nor on the fleet."""
-    failed = (r for r in state.failures if r.state == FAILED and r.check != REMOTE_PORT)
-    named = dict.fromkeys((r.check, r.network, r.source, r.target_host, r.target) for r in failed)
+    failed = ((r.check, r.network, r.source, r.target_host, r.target) for r in state.failed)
+    named = dict.fromkeys(tuple(map(_printable, values)) for values in failed)
     labels = ("check", "network", "container", "target_host", "target")
     series: dict[str, Iterable[tuple[Iterable[tuple[str, str]], float]]] = {
         "healthy": [((), int(not state.why))],

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+import time
 from functools import partial
 
 from .loop import BURST, Loop
@@ -24,6 +25,8 @@ class Server:
         `OSError` if the port is taken."""
         self._loop, self._answer = loop, answer
         self._clients: dict[socket.socket, bytes] = {}
+        self._accepted: dict[socket.socket, tuple[str, float]] = {}
+        self._expiring = False
         self.socket = socket.socket(family_of(address))
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         # At boot, the address may come later.
@@ -36,17 +39,34 @@ class Server:
     def _accept(self) -> None:
         for _ in range(BURST):
             try:
-                client, _ = self.socket.accept()
+                client, (address, *_) = self.socket.accept()
             except OSError:
                 return
             client.setblocking(False)
-            # The oldest makes room. If the newest were refused, idle clients could lock all others out.
             if len(self._clients) >= MOST_CLIENTS:
-                self._close(next(iter(self._clients)))
-            self._clients[client] = b""
+                self._make_room()
+            self._clients[client], self._accepted[client] = b"", (address, time.monotonic())
             self._loop.on_readable(client, partial(self._read, client))
-            self._loop.after(MOST_SECONDS, partial(self._close, client))
             self._read(client)
+            if not self._expiring:
+                self._expire()
+
+    def _make_room(self) -> None:
+        """Close the oldest connection of the address that has the most. If the newest were refused, idle
+        clients could lock all others out."""
+        addresses = [address for address, _ in self._accepted.values()]
+        greedy = max(dict.fromkeys(addresses), key=addresses.count)
+        self._close(list(self._accepted)[addresses.index(greedy)])
+
+    def _expire(self) -> None:
+        """With a timer for each connection, a flood would fill the memory."""
+        self._expiring = False
+        for client, (_, since) in list(self._accepted.items()):
+            if (left := since + MOST_SECONDS - time.monotonic()) > 0:
+                self._expiring = True
+                self._loop.after(left, self._expire)
+                return
+            self._close(client)
 
     def _read(self, client: socket.socket) -> None:
         try:
@@ -75,4 +95,5 @@ class Server:
 
     def _close(self, client: socket.socket) -> None:
         if self._clients.pop(client, None) is not None:
+            del self._accepted[client]
             self._loop.close(client)
