@@ -48,5 +48,7 @@ def main(words: Sequence[str]) -> int:
                 ratio = now[count] / sum(medians.values())
     return conclude(
         Target(f"check, against doctor and validate-overlay of {wanted.against}", 1, "x", ratio),
-        Target(f"check with {many} containers on each host, against {few}", FACTOR, "x", now[many] / now[few]),
+        Target(
+            f"check with {many} containers on each host, against {few}", FACTOR, "x", now[many] / now[few]
+        ),
     )

@@ -81,7 +81,9 @@ def _check(workload: Workload, seconds: float, pause: float) -> list[int]:
     return statuses
 
 
-def _change(workload: Workload, host: LabHost, seed: int, pause: float, done: threading.Event) -> Counter[str]:
+def _change(
+    workload: Workload, host: LabHost, seed: int, pause: float, done: threading.Event
+) -> Counter[str]:
     """Change a host's containers until it is ``done``. Returns how often it made each kind of change."""
     dice, made = random.Random(f"{seed} {host.name}"), Counter[str]()  # noqa: S311
     last: dict[int, str] = {}

@@ -21,7 +21,7 @@ from .deployments import last_words
 from .tools import fab
 
 ENGINE, UNIT = "28", "overweave-monitor.service"
-SERVER = 'trap \'kill $!; sleep 2; exit\' TERM; httpd -f -p 80 & wait'
+SERVER = "trap 'kill $!; sleep 2; exit' TERM; httpd -f -p 80 & wait"
 """As real servers do, it closes its port some time before it ends."""
 PUBLISHING = 5
 """One in so many containers publishes a port."""

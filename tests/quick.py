@@ -22,6 +22,8 @@ SLOW = (
     "unit/remote/ssh/",
     "unit/cli/test_vagrant_option.py",
     "unit/inventory/test_(ansible|recognise|ssh_config|vagrant_program).py",
+    # It downloads Prometheus.
+    "unit/cli/test_alerts.py",
     # They need Vagrant, zsh or fish.
     "unit/test_vagrant.py",
     "unit/cli/test_completion.py",

@@ -16,10 +16,11 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from .loop import Loop
+from .monitor_output import Output
 from .monitor_peers import Neighbours, answer, fetch
-from .monitor_state import HANGS, STALE_SECONDS, STOPPED, WARNING, State, changes, metrics
+from .monitor_state import metrics
 from .monitor_surveys import Surveys
-from .records import FAILED, NO_ENGINE, NO_PEER, SUSPECT, Host, Listing, Result, Settings, encode, parse
+from .records import FAILED, NO_ENGINE, NO_PEER, SUSPECT, Host, Listing, Result, Settings, parse
 from .rounds import GRACE_SECONDS, Rounds
 from .server import Server
 
@@ -30,10 +31,7 @@ INTERVAL_SECONDS = 8
 """From the start of a round to the next one."""
 FRESH_SECONDS = 1
 """The greatest age of the listings with which a failure is confirmed."""
-HOLD_SECONDS = 20
-"""So long after its start or its last failure, a suspect keeps a monitor from turning healthy."""
 LEAST_KEY_BYTES = 16
-STATE_FILE, TEXTFILE = "state.json", "overweave-monitor.prom"
 
 
 class Config(NamedTuple):
@@ -49,25 +47,22 @@ class Config(NamedTuple):
 
 class Monitor:
     def __init__(self, config: Config, key: bytes, folder: str) -> None:
-        self._config, self._key, self._folder = config, key, folder
+        self._config, self._key = config, key
         self._host = config.settings.host
         self._surveys, self._rounds = Surveys(self._host), Rounds(config.settings)
         self._neighbours = Neighbours(config.settings.others)
-        self._state, self._publishing = State(self._host), threading.RLock()
-        self._unwritten: set[str] = set()
-        # Not the time of day, which may jump.
-        self._last_round = self._last_red = time.monotonic()
+        self._output = Output(self._host, folder, config.textfile)
         self._suspects: list[Result] = []
 
     def run(self) -> None:
         config, scraping, peers = self._config, Loop(), Loop()
-        _listen(scraping, config.address, config.port, self._scraped)
+        _listen(scraping, config.address, config.port, partial(http, lambda: metrics(self._output.state)))
         tell = partial(answer, self._key, self._host, self._surveys.listing)
         _listen(peers, config.settings.own.inner_address, config.peer_port, tell)
         self._watch_rounds(scraping)
         for loop in (scraping, peers):
             threading.Thread(target=loop.run, daemon=True).start()
-        self._publish(self._state)
+        self._output.start()
         _notify("READY=1")
         try:
             while True:
@@ -75,7 +70,7 @@ class Monitor:
                 _notify("WATCHDOG=1")
                 time.sleep(pause)
         finally:
-            self._publish(self._state._replace(why=STOPPED))
+            self._output.stop()
 
     def _round(self) -> float:
         """Returns the seconds until the next one."""
@@ -90,12 +85,8 @@ class Monitor:
         failing = {result.target_host for result in results if result.state in (SUSPECT, FAILED)}
         self._neighbours.advance(survey.listing, others, failing)
         self._suspects = [result for result in results if result.state == SUSPECT]
-        with self._publishing:
-            self._last_round = now = time.monotonic()
-            holding = now - self._last_red < HOLD_SECONDS
-            state = self._state.after(results, len(survey.containers), time.time(), now - started, holding)
-            self._last_red = now if state.failed else self._last_red
-            self._publish(state)
+        now = time.monotonic()
+        self._output.end_round(results, len(survey.containers), time.time(), now - started)
         # Failures of a young container don't count yet, so one in a restart loop must not hurry the rounds.
         young = {e.id for listing in (survey.listing, *others.values()) for e in listing.endpoints if e.young}
         if any(young.isdisjoint((result.source_id, result.target_id)) for result in self._suspects):
@@ -126,41 +117,11 @@ class Monitor:
         return {name: listing for name in names if (listing := listings.get(name))}, results
 
     def _watch_rounds(self, loop: Loop) -> None:
-        with self._publishing:
-            if time.monotonic() - self._last_round > STALE_SECONDS and self._state.why != HANGS:
-                self._publish(self._state._replace(why=HANGS))
+        self._output.notice_a_hang()
         loop.after(INTERVAL_SECONDS / 2, partial(self._watch_rounds, loop))
 
-    def _publish(self, state: State) -> None:
-        with self._publishing:
-            for line in changes(self._state, state):
-                print(line, flush=True)
-            self._state = state
-            self._write(os.path.join(self._folder, STATE_FILE), encode(state))
-            if self._config.textfile:
-                self._write(os.path.join(self._config.textfile, TEXTFILE), metrics(state))
 
-    def _write(self, path: str, text: str) -> None:
-        """At once, for those who read it. The folder may belong to node_exporter, so no link is followed."""
-        new = f"{path}.new"
-        try:
-            with contextlib.suppress(FileNotFoundError):
-                os.unlink(new)
-            with open(new, "x", encoding="utf-8") as file:
-                os.fchmod(file.fileno(), 0o644)
-                file.write(text)
-            os.replace(new, path)
-            self._unwritten.discard(path)
-        except OSError as e:
-            if path not in self._unwritten:
-                print(f"{WARNING}can't write {path}: {e.strerror}", flush=True)
-            self._unwritten.add(path)
-
-    def _scraped(self, request: bytes) -> bytes | None:
-        return http(request, lambda: metrics(self._state))
-
-
-def http(request: bytes, body: Callable[[], str]) -> bytes | None:
+def http(body: Callable[[], str], request: bytes) -> bytes | None:
     """The answer to ``GET /metrics``, or a refusal; None while the request is incomplete."""
     if not b"GET /".startswith(request[:5]):
         status, text = "400 Bad Request", "Only GET /metrics is served.\n"

@@ -81,7 +81,7 @@ class State(NamedTuple):
         return self._replace(why=HANGS) if is_old else self
 
     def after(
-        self, results: Sequence[Result], containers: int, now: float, seconds: float, holding: bool = True
+        self, results: Sequence[Result], containers: int, now: float, seconds: float, *, holding: bool = True
     ) -> State:
         """``holding``: a suspect keeps it from turning healthy, because one fault may show as another failure
         next, which has yet to last. Hold only for a while: a busy host may have a suspect in every round."""

@@ -1,0 +1,81 @@
+"""Keeps the monitor's verdict, and publishes it: to the journal, for `fab watch`, and for node_exporter."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+import time
+from typing import TYPE_CHECKING
+
+from .monitor_state import HANGS, STALE_SECONDS, STOPPED, WARNING, State, changes, metrics
+from .records import Result, encode
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+STATE_FILE, TEXTFILE = "state.json", "overweave-monitor.prom"
+HOLD_SECONDS = 20
+"""So long after its start or its last failure, a suspect keeps a monitor from turning healthy."""
+
+
+class Output:
+    """It is timed by a monotonic ``clock``. The time of day may jump, so that only dates the rounds."""
+
+    def __init__(
+        self, host: str, folder: str, textfile: str, clock: Callable[[], float] = time.monotonic
+    ) -> None:
+        self.state = State(host)
+        self._folder, self._textfile, self._clock = folder, textfile, clock
+        self._last_round = self._last_red = clock()
+        self._lock = threading.Lock()
+        self._unwritten: set[str] = set()
+
+    def start(self) -> None:
+        with self._lock:
+            self._publish(self.state)
+
+    def end_round(self, results: Sequence[Result], containers: int, date: float, seconds: float) -> None:
+        with self._lock:
+            self._last_round = now = self._clock()
+            holding = now - self._last_red < HOLD_SECONDS
+            self._publish(self.state.after(results, containers, date, seconds, holding=holding))
+            if self.state.failed:
+                self._last_red = now
+
+    def notice_a_hang(self) -> None:
+        """Call it often, from another thread than the one that measures."""
+        with self._lock:
+            if self._clock() - self._last_round > STALE_SECONDS and self.state.why not in (HANGS, STOPPED):
+                self._publish(self.state._replace(why=HANGS))
+
+    def stop(self) -> None:
+        with self._lock:
+            self._publish(self.state._replace(why=STOPPED))
+
+    def _publish(self, state: State) -> None:
+        for line in changes(self.state, state):
+            print(line, flush=True)
+        self.state = state
+        self._write(os.path.join(self._folder, STATE_FILE), encode(state))
+        if self._textfile:
+            self._write(os.path.join(self._textfile, TEXTFILE), metrics(state))
+
+    def _write(self, path: str, text: str) -> None:
+        """At once, for those who read it. The folder may belong to node_exporter, so no link is followed."""
+        new = f"{path}.new"
+        try:
+            with contextlib.suppress(FileNotFoundError):
+                os.unlink(new)
+            with open(new, "x", encoding="utf-8") as file:
+                os.fchmod(file.fileno(), 0o644)
+                file.write(text)
+            os.replace(new, path)
+            self._unwritten.discard(path)
+        except OSError as e:
+            if path not in self._unwritten:
+                print(f"{WARNING}can't write {path}: {e.strerror}", flush=True)
+            self._unwritten.add(path)
+            # On a full disk, an old verdict would stay.
+            with contextlib.suppress(OSError):
+                os.unlink(path)

@@ -1,0 +1,22 @@
+"""The task that prints the alert rules."""
+
+from __future__ import annotations
+
+import sys
+
+from overweave.core.render import script
+
+from .executor import FleetContext, Section, cluster_task
+
+
+@cluster_task(section=Section.INSPECT, read_only=True)
+def alert_rules(c: FleetContext) -> None:
+    """
+    Print alert rules for Prometheus.
+
+    They fit the monitors, whether Prometheus scrapes them or their textfiles, and `fab check --prometheus`
+    from cron. Needs no hosts.
+
+    Example: fab alert-rules > /etc/prometheus/overweave.yml
+    """
+    sys.stdout.write(script("alerts.yml"))
