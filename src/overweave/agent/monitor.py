@@ -29,9 +29,10 @@ if TYPE_CHECKING:
 
 INTERVAL_SECONDS = 8
 """From the start of a round to the next one."""
-FRESH_SECONDS = 1
-"""The greatest age of the listings with which a failure is confirmed."""
+RETRY_SECONDS = 1
+"""The greatest age of the listings that confirm a failure, and the pause after a round that took long."""
 LEAST_KEY_BYTES = 16
+STATE_FILE, TEXTFILE = "state.json", "overweave-monitor.prom"
 
 
 class Config(NamedTuple):
@@ -51,7 +52,8 @@ class Monitor:
         self._host = config.settings.host
         self._surveys, self._rounds = Surveys(self._host), Rounds(config.settings)
         self._neighbours = Neighbours(config.settings.others)
-        self._output = Output(self._host, folder, config.textfile)
+        textfile = config.textfile and os.path.join(config.textfile, TEXTFILE)
+        self._output = Output(self._host, os.path.join(folder, STATE_FILE), textfile)
         self._suspects: list[Result] = []
 
     def run(self) -> None:
@@ -75,9 +77,9 @@ class Monitor:
     def _round(self) -> float:
         """Returns the seconds until the next one."""
         started = time.monotonic()
-        age = FRESH_SECONDS if self._suspects else INTERVAL_SECONDS + 1
+        age = RETRY_SECONDS if self._suspects else INTERVAL_SECONDS + 1
         others, more = self._ask(self._neighbours.now, age)
-        survey, problem = self._surveys.get(FRESH_SECONDS)
+        survey, problem = self._surveys.get(RETRY_SECONDS)
         if problem:
             more.append(Result(NO_ENGINE, source_host=self._host, problem=problem))
         probing = time.monotonic()
@@ -91,7 +93,7 @@ class Monitor:
         young = {e.id for listing in (survey.listing, *others.values()) for e in listing.endpoints if e.young}
         if any(young.isdisjoint((result.source_id, result.target_id)) for result in self._suspects):
             return max(probing + GRACE_SECONDS - now, 0)
-        return max(started + INTERVAL_SECONDS - now, FRESH_SECONDS)
+        return max(started + INTERVAL_SECONDS - now, RETRY_SECONDS)
 
     def _ask(self, hosts: Sequence[Host], seconds: int) -> tuple[dict[str, Listing], list[Result]]:
         """The listings of other hosts, and a result for each. A host reports a dead engine itself."""

@@ -14,7 +14,6 @@ from .records import Result, encode
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-STATE_FILE, TEXTFILE = "state.json", "overweave-monitor.prom"
 HOLD_SECONDS = 20
 """So long after its start or its last failure, a suspect keeps a monitor from turning healthy."""
 
@@ -23,10 +22,11 @@ class Output:
     """It is timed by a monotonic ``clock``. The time of day may jump, so that only dates the rounds."""
 
     def __init__(
-        self, host: str, folder: str, textfile: str, clock: Callable[[], float] = time.monotonic
+        self, host: str, state_file: str, textfile: str, clock: Callable[[], float] = time.monotonic
     ) -> None:
+        """``textfile`` is "" for none."""
         self.state = State(host)
-        self._folder, self._textfile, self._clock = folder, textfile, clock
+        self._state_file, self._textfile, self._clock = state_file, textfile, clock
         self._last_round = self._last_red = clock()
         self._lock = threading.Lock()
         self._unwritten: set[str] = set()
@@ -57,9 +57,9 @@ class Output:
         for line in changes(self.state, state):
             print(line, flush=True)
         self.state = state
-        self._write(os.path.join(self._folder, STATE_FILE), encode(state))
+        self._write(self._state_file, encode(state))
         if self._textfile:
-            self._write(os.path.join(self._textfile, TEXTFILE), metrics(state))
+            self._write(self._textfile, metrics(state))
 
     def _write(self, path: str, text: str) -> None:
         """At once, for those who read it. The folder may belong to node_exporter, so no link is followed."""

@@ -10,7 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
-from overweave.agent.monitor_output import HOLD_SECONDS, STATE_FILE, TEXTFILE, Output
+from overweave.agent.monitor import STATE_FILE, TEXTFILE
+from overweave.agent.monitor_output import HOLD_SECONDS, Output
 from overweave.agent.monitor_peers import MOST_KEPT, RING, Neighbours
 from overweave.agent.monitor_state import (
     HANGS,
@@ -69,7 +70,7 @@ class Watched:
 
     def __init__(self, folder, capsys):
         self.folder, self.clock, self._capsys = folder, Clock(), capsys
-        self.output = Output("web1", str(folder), str(folder), self.clock)
+        self.output = Output("web1", str(folder / STATE_FILE), str(folder / TEXTFILE), self.clock)
         self.output.start()
 
     def round(self, *results, date=DATE):

@@ -90,11 +90,12 @@ def test_exactly_this_alert_fires(rules, series, firing):
 )
 def test_the_alert_says_what_failed(rules, labels, line):
     failed = {f"overweave_probe_failed{MONITOR[:-1]},{labels}}}": "1x9"} if labels else {}
+    advice = "`overweave check` finds the cause, and `overweave watch` shows since when."
     alert = {
         "exp_labels": {"job": "node", "instance": "a", "host": "web1", "severity": "critical"},
         "exp_annotations": {
             "summary": "The containers' network is not healthy on web1",
-            "description": f"{line}\n`overweave check` finds the cause, and `overweave watch` shows since when.",
+            "description": f"{line}\n{advice}",
         },
     }
     expected = [{"eval_time": "5m", "alertname": "OverweaveUnhealthy", "exp_alerts": [alert]}]
