@@ -18,9 +18,9 @@ from overweave.core.not_asked import NotAsked, unanswered
 from . import called_as, output_files
 from .output_files import PENDING, STDOUT, Pending
 
-FORMER_NETWORK = re.compile(rb'^overweave_proof_green\{network="([\w.-]+)"\}', re.MULTILINE)
+FORMER_NETWORK = re.compile(rb'^overweave_(?:proof_green|check_seconds)\{network="([\w.-]+)"\}', re.MULTILINE)
 TAIL = 4096
-"""The metrics of the whole proof are within so many bytes of the end of their file."""
+"""The metrics of the whole run are within so many bytes of the end of their file."""
 
 
 @contextlib.contextmanager

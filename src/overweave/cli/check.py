@@ -2,18 +2,35 @@
 
 from __future__ import annotations
 
-from overweave.cli.report import check_data, check_text, not_asked
+import contextlib
+import sys
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from invoke.exceptions import Exit
+
+from overweave.cli.report import check_text, not_asked
 from overweave.core.not_asked import NotAsked
 from overweave.overlay.check.run import check as check_fleet
+from overweave.overlay.check.verdict import Verdict
+from overweave.overlay.proof.matrix import Matrix
 
+from . import called_as, output_files
 from .executor import FleetContext, Section, cluster_task
-from .options import CHECKING_NETWORK, Options, exit_unless
-from .runner import start
-from .session import show
+from .options import CHECKING_NETWORK, PROOF, Options, exit_unless
+from .runner import Run, start
+
+REPORTING = CHECKING_NETWORK.plus(*PROOF)
 
 
-@cluster_task(section=Section.START, featured=1, read_only=True)
-def check(c: FleetContext, options: Options = CHECKING_NETWORK) -> None:
+@cluster_task(
+    section=Section.START,
+    featured=1,
+    read_only=True,
+    help={option: words.replace("the proof", "the result") for option, words in PROOF.items()},
+)
+def check(c: FleetContext, options: Options = REPORTING) -> None:
     """
     Is my network fine? Measure it from each container.
 
@@ -24,8 +41,46 @@ def check(c: FleetContext, options: Options = CHECKING_NETWORK) -> None:
 
     Example: fab check -H host1,host2
     """
-    with start(c, options, skip_unreachable=True) as run:
+    with contextlib.ExitStack() as last, _log_named_now(), start(c, options, skip_unreachable=True) as run:
         verdict = run.gather(check_fleet)
-        missing = not_asked.data(run.session.not_asked or NotAsked())
-        show(check_text.verdict(verdict), check_data.verdict(verdict) | missing, options.json)
+        if run.files.on_stdout:
+            last.callback(run.progress, "", verdict.summary)
+        else:
+            last.callback(run.print, check_text.verdict(verdict))
+        if run.files.files:
+            _write(run, verdict)
         exit_unless(verdict.healthy)
+
+
+@contextlib.contextmanager
+def _log_named_now() -> Iterator[None]:
+    """The path of a red run's log is otherwise the last line, which belongs to the verdict."""
+    try:
+        yield
+    except Exit as e:
+        for note in vars(e).pop("__notes__", ()):
+            print(called_as.for_stderr(note), file=sys.stderr)
+        raise
+
+
+def _write(run: Run, verdict: Verdict) -> None:
+    # Imported late: most runs write no file.
+    from overweave.cli.report import check_data, check_junit, check_metrics, check_page
+
+    now, network, missing = (
+        datetime.now(UTC),
+        run.session.fleet.network.name,
+        run.session.not_asked or NotAsked(),
+    )
+    proof = not_asked.in_proof(verdict.proof or Matrix(network, verdict.hosts, (), {}), missing)
+    why = not_asked.reasons(missing)
+    # For programs, as in the proof's own files, a host that was not asked has pairs that are not measured.
+    whole = replace(verdict, proof=verdict.proof and proof)
+    run.files.write(
+        json=lambda: output_files.as_json(check_data.verdict(whole) | not_asked.data(missing)),
+        junit=lambda: check_junit.document(verdict, network, now, missing.names),
+        prometheus=lambda: check_metrics.metrics(
+            whole, network, now, reason="unreachable" if why else "", message=why
+        ),
+        html=lambda: check_page.page(verdict, proof, now),
+    )

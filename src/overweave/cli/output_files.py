@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -27,7 +27,7 @@ from overweave.overlay.proof.matrix import Matrix
 
 STDOUT = "-"
 OF_A_PROOF = ("junit", "prometheus", "html")
-"""Options whose files can show nothing but a proof."""
+"""Options whose files can show nothing but a proof or a check."""
 
 
 @dataclass
@@ -73,21 +73,24 @@ class Reports:
 
         now = datetime.now(UTC)
         silent = missing or NotAsked()
-        why = "; ".join(f"{host} was not asked: {why}" for host, why, _ in silent.lines())
+        why = not_asked.reasons(silent)
         if missing is not None:
-            result = replace(result, hosts=tuple(host for host in missing.hosts if host not in result.closed))
+            result = not_asked.in_proof(result, missing)
             more |= not_asked.data(missing)
-        writers: dict[str, Callable[[], str]] = {
-            "json": lambda: as_json(data.matrix(result) | more),
-            "junit": lambda: junit(result, now),
-            "prometheus": lambda: prometheus(result, now, reason="unreachable" if why else "", message=why),
-            "html": lambda: html(result, now),
-        }
         if not self.on_stdout:
             shown = matrix(result, terminal.width(), not_asked=silent.names)
             terminal.console().print(Group(shown, *not_asked.lines(silent)))
+        self.write(
+            json=lambda: as_json(data.matrix(result) | more),
+            junit=lambda: junit(result, now),
+            prometheus=lambda: prometheus(result, now, reason="unreachable" if why else "", message=why),
+            html=lambda: html(result, now),
+        )
+
+    def write(self, **formats: Callable[[], str]) -> None:
+        """Write each file in the format of its option. Raises `UsageError` if one can't be written."""
         for option, target in self.files.items():
-            write(option, target, writers[option]())
+            write(option, target, formats[option]())
 
     def show_no_proof(self, note: str, report_data: Mapping[str, Any]) -> None:
         """``report_data`` goes into the JSON, and the ``note`` into the other files."""

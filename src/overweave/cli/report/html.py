@@ -22,14 +22,14 @@ from overweave.overlay.proof.matrix import UNDERLAY, Cause, Cell, Matrix, Pair, 
 
 from .numbers import Trouble, finite, label, loss, slowest, trip
 
-PARTS = ("pairs", "grid", "details", "page")
+PARTS = ("pairs", "grid", "details", "page", "check")
 """The parts of the page's script, in order."""
 WHOLE, WORST = 100, 40
 """The grid has all hosts of a fleet up to the first number, and of a larger one only the worst."""
 
 
-def html(result: Matrix, at: datetime) -> str:
-    """The whole page. ``at`` is when the proof ended."""
+def html(result: Matrix, at: datetime, check: Mapping[str, Any] | None = None) -> str:
+    """The whole page. ``at`` is when the proof ended. ``check``: the data of `check_page`."""
     style, code = page_file("proof.css"), "".join(page_file(f"proof-{part}.js") for part in PARTS)
     return fill(
         page_file("proof.html.j2"),
@@ -37,7 +37,7 @@ def html(result: Matrix, at: datetime) -> str:
         "base-uri 'none'; form-action 'none'",
         style=style,
         code=code,
-        data=_embedded(_page_data(result, at)),
+        data=_embedded(_page_data(result, at) | {"check": check}),
     )
 
 

@@ -24,7 +24,7 @@ NO_PYTHON = "could not be made: a host has no Python"
 
 def junit(result: Matrix, at: datetime) -> str:
     """The whole file. ``at`` is when the proof ended."""
-    root = Element("testsuites", name=f"overweave: {one_line(result.network)}", time=f"{result.seconds:.3f}")
+    root = root_of(result.network, result.seconds)
     for check in result.checks:
         suite = _suite(root, result, "overlay", check, at)
         for source, target in _all_pairs(result):
@@ -32,16 +32,16 @@ def junit(result: Matrix, at: datetime) -> str:
             verdict = pair.checks.get(check) if pair else None
             if pair and check not in pair.wanted:
                 why = NO_PYTHON if check in result.impossible else LEFT_OUT
-                SubElement(_case(suite, name, verdict), "skipped", message=why)
+                SubElement(case_of(suite, name, verdict), "skipped", message=why)
             else:
-                _case(suite, name, verdict, _failure(verdict))
+                case_of(suite, name, verdict, _failure(verdict))
     for check in UNDERLAY:
         measured = [pair for pair in result.pairs if check in pair.underlay]
         if measured:
             suite = _suite(root, result, "underlay", check, at)
             for pair in measured:
                 verdict = pair.underlay[check]
-                _case(suite, f"{pair.source} -> {pair.target}", verdict, _failure(verdict))
+                case_of(suite, f"{pair.source} -> {pair.target}", verdict, _failure(verdict))
     failures = {
         "isolation": [(f"{tried.source} -> {tried.target}", tried.reached) for tried in result.isolation],
         "clear": [(host, sent.wrong) for host, sent in result.traffic.items()],
@@ -50,29 +50,34 @@ def junit(result: Matrix, at: datetime) -> str:
         if cases:
             suite = _suite(root, result, check, check, at)
             for name, failure in cases:
-                _case(suite, name, failure=failure)
+                case_of(suite, name, failure=failure)
     if result.egress:
         suite = _suite(root, result, "egress", "egress", at)
         for one in result.egress:
             failure = (one.detail or FAILED) if one.failed else ""
-            case = _case(suite, f"{one.source} -> {one.target}", failure=failure)
+            case = case_of(suite, f"{one.source} -> {one.target}", failure=failure)
             if not one.failed and one.state != PASSED:
                 SubElement(case, "skipped", message=one_line(f"{one.state}: {one.detail}"))
-    return _document(root)
+    return document(root)
 
 
-def not_run(network: str, at: datetime, reason: str, message: str, *, skipped: bool) -> str:
-    """The file of a run without a proof: one test, which has failed unless it was ``skipped``."""
-    root = Element("testsuites", name=f"overweave: {one_line(network)}", time="0.000")
-    suite = _suite(root, Matrix(network, (), (), {}), "proof", "proof", at)
+def not_run(network: str, what: str, at: datetime, reason: str, message: str, *, skipped: bool) -> str:
+    """The file of a run that lacks ``what``, a proof or a check: one test, which has failed unless it was
+    ``skipped``."""
+    root = root_of(network, 0)
+    suite = _suite(root, Matrix(network, (), (), {}), what, what, at)
     if skipped:
-        SubElement(_case(suite, reason), "skipped", message=one_line(message))
+        SubElement(case_of(suite, reason), "skipped", message=one_line(message))
     else:
-        _case(suite, reason, failure=message or FAILED)
-    return _document(root)
+        case_of(suite, reason, failure=message or FAILED)
+    return document(root)
 
 
-def _document(root: Element) -> str:
+def root_of(network: str, seconds: float) -> Element:
+    return Element("testsuites", name=f"overweave: {one_line(network)}", time=f"{seconds:.3f}")
+
+
+def document(root: Element) -> str:
     for element in (root, *root):
         for attribute, tag in (("tests", "testcase"), ("failures", "failure")):
             element.set(attribute, str(len(list(element.iter(tag)))))
@@ -88,12 +93,17 @@ def _all_pairs(result: Matrix) -> Iterable[tuple[str, str]]:
     return dict.fromkeys([*permutations(result.hosts, 2), *((p.source, p.target) for p in result.pairs)])
 
 
-def _suite(root: Element, result: Matrix, plane: str, check: str, at: datetime) -> Element:
-    name = plane if plane == check else f"{plane} {check}"
+def suite_of(root: Element, name: str, package: Iterable[str], at: datetime) -> Element:
     suite = SubElement(root, "testsuite", name=one_line(name), timestamp=stamp(at).removesuffix("Z"))
     # Jenkins splits the name into packages at its dots.
-    parts = (part.replace(".", "_") for part in dict.fromkeys((result.network, plane, check)))
-    suite.set("package", ".".join(one_line(part) for part in parts))
+    suite.set("package", ".".join(one_line(part.replace(".", "_")) for part in dict.fromkeys(package)))
+    return suite
+
+
+def _suite(root: Element, result: Matrix, plane: str, check: str, at: datetime) -> Element:
+    suite = suite_of(
+        root, plane if plane == check else f"{plane} {check}", (result.network, plane, check), at
+    )
     properties = SubElement(suite, "properties")
     for key, value in _properties(result, plane, check).items():
         SubElement(properties, "property", name=key, value=one_line(value))
@@ -116,7 +126,7 @@ def _properties(result: Matrix, plane: str, check: str) -> Mapping[str, str]:
     return properties
 
 
-def _case(suite: Element, name: str, verdict: Verdict | None = None, failure: str = "") -> Element:
+def case_of(suite: Element, name: str, verdict: Verdict | None = None, failure: str = "") -> Element:
     trip = finite(verdict.milliseconds) if verdict else None
     name, package = one_line(name, 2 * NOTICE), suite.attrib["package"]
     case = SubElement(suite, "testcase", name=name, classname=package, time=f"{(trip or 0) / 1000:.6f}")

@@ -11,13 +11,16 @@ from datetime import datetime
 from html import escape
 from typing import Any
 
+from overweave.core.findings import error
 from overweave.core.frozen import frozen
 from overweave.core.not_asked import NotAsked
 from overweave.core.printable import lines, one_line
 from overweave.core.render import fill
+from overweave.overlay.check.probes import Probed
+from overweave.overlay.check.verdict import Verdict
 from overweave.overlay.proof.matrix import Matrix
 
-from . import data, junit, not_asked, prometheus, svg
+from . import check_data, check_metrics, data, junit, not_asked, prometheus, svg
 from .html import page_file
 from .serialise import report
 
@@ -50,6 +53,10 @@ class NoResult:
         return "locked" if self.locked else REASONS.get(self.exit_code, "failed")
 
     @property
+    def is_check(self) -> bool:
+        return self.task == "check"
+
+    @property
     def proof(self) -> Matrix:
         return Matrix(self.network, self.hosts, (), {}, checks=())
 
@@ -59,13 +66,28 @@ def as_data(result: NoResult) -> dict[str, Any]:
     why |= {"exit_code": result.exit_code, **not_asked.data(result.missing)}
     if result.task in PROVING and not result.dry_run:
         return data.matrix(result.proof) | why
+    if result.is_check:
+        findings = (error("check.unmeasured", result.message),)
+        return check_data.verdict(Verdict(result.hosts, Probed(), (), findings, (), None, 0)) | why
     verdicts = dict.fromkeys(VERDICTS if result.exit_code and not result.dry_run else (), False)
     return report("no-result", **verdicts, **why)
+
+
+def _metrics(it: NoResult) -> str:
+    if it.is_check:
+        return check_metrics.metrics(None, it.network, it.at, reason=it.reason, message=it.message)
+    return prometheus.prometheus(it.proof, it.at, reason=it.reason, message=it.message)
+
+
+def _junit(it: NoResult) -> str:
+    what = "check" if it.is_check else "proof"
+    return junit.not_run(it.network, what, it.at, it.reason, it.message, skipped=not it.exit_code)
 
 
 def _page(result: NoResult) -> str:
     return fill(
         page_file("no-result.html.j2"),
+        verdict="healthy" if result.is_check else "proven",
         network=escape(one_line(result.network)),
         about=escape(_about(result)),
         message=escape(lines(result.message)),
@@ -83,8 +105,8 @@ def _about(result: NoResult) -> str:
 
 
 FORMATS: Mapping[str, Callable[[NoResult], str]] = {
-    "prometheus": lambda it: prometheus.prometheus(it.proof, it.at, reason=it.reason, message=it.message),
-    "junit": lambda it: junit.not_run(it.network, it.at, it.reason, it.message, skipped=not it.exit_code),
+    "prometheus": _metrics,
+    "junit": _junit,
     "html": _page,
     "svg": _picture,
     "timeline": _picture,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
 from rich.console import RenderableType
@@ -10,6 +11,7 @@ from rich.text import Text
 
 from overweave.core.not_asked import NotAsked
 from overweave.core.printable import one_line
+from overweave.overlay.proof.matrix import Matrix
 
 from .terminal import Hanging
 
@@ -20,6 +22,15 @@ def lines(missing: NotAsked) -> Iterator[RenderableType]:
         yield Hanging(Text.assemble((f"{host} was not asked", "bold red"), f": {one_line(why, 300)}"), 6)
         if fix:
             yield Hanging(Text(f"  -> {one_line(fix, 300)}", style="dim"), 6)
+
+
+def reasons(missing: NotAsked) -> str:
+    return "; ".join(f"{host} was not asked: {why}" for host, why, _ in missing.lines())
+
+
+def in_proof(result: Matrix, missing: NotAsked) -> Matrix:
+    """The proof with all hosts. The pairs of those that were not asked are not measured."""
+    return replace(result, hosts=tuple(h for h in missing.hosts or result.hosts if h not in result.closed))
 
 
 def data(missing: NotAsked) -> dict[str, Any]:

@@ -6,7 +6,7 @@ stamp: https://github.com/prometheus/node_exporter#textfile-collector
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 
 from overweave.core.printable import one_line
@@ -28,27 +28,34 @@ METRICS = {
     "overweave_proof_timestamp_seconds": "When the proof ended, since the epoch.",
 }
 """All are gauges."""
+Sample = tuple[str, Mapping[str, str], float]
+"""The name of a metric, its labels and its value."""
 
 
 def prometheus(result: Matrix, at: datetime, *, reason: str = "", message: str = "") -> str:
     """The whole file. ``at`` is when the proof ended. ``reason`` is a word for why some or all hosts were not
     tested. The ``message`` about that is only a comment: as a label, it would begin a new series each run."""
-    series: dict[str, dict[str, float]] = {name: {} for name in METRICS}
-    for name, labels, value in _samples(result, at, reason):
+    return textfile(METRICS, _samples(result, at, reason), message)
+
+
+def textfile(metrics: Mapping[str, str], samples: Iterable[Sample], message: str) -> str:
+    """``metrics`` are gauges, each with its help text."""
+    series: dict[str, dict[str, float]] = {name: {} for name in metrics}
+    for name, labels, value in samples:
         # If two series have the same labels, the worse one counts.
         key = ",".join(f'{label}="{_escaped(text)}"' for label, text in labels.items())
         known = series[name].setdefault(key, value)
         if name.endswith(("_ok", "_green")):
             series[name][key] = min(known, value)
     lines = [f"# not tested: {one_line(line)}" for line in message.splitlines()]
-    for name, help_text in METRICS.items():
+    for name, help_text in metrics.items():
         if series[name]:
             lines += [f"# HELP {name} {help_text}", f"# TYPE {name} gauge"]
             lines += [f"{name}{{{labels}}} {value:.12g}" for labels, value in series[name].items()]
     return "".join(f"{line}\n" for line in lines)
 
 
-def _samples(result: Matrix, at: datetime, reason: str) -> Iterator[tuple[str, Mapping[str, str], float]]:
+def _samples(result: Matrix, at: datetime, reason: str) -> Iterator[Sample]:
     network = {"network": result.network}
     for pair in result.pairs:
         ends = network | {"source": pair.source, "target": pair.target}

@@ -152,7 +152,7 @@ def preflight(result: Preflight) -> RenderableType:
 
 def findings(all_findings: Iterable[Finding]) -> list[RenderableType]:
     """Each finding with its reason and its remedy. One that several hosts share is shown once."""
-    shown, left = split(_alike(all_findings))
+    shown, left = split(same_findings(all_findings))
     kinds = Counter(f"{finding.check} ({finding.severity})" for group in left for finding in group)
     rest = [
         *in_json(kinds.total()),
@@ -164,7 +164,7 @@ def findings(all_findings: Iterable[Finding]) -> list[RenderableType]:
 def _each_with_remedy(groups: Iterable[Sequence[Finding]]) -> Iterator[RenderableType]:
     for finding, *others in groups:
         severity = f"{finding.severity.upper():<8}", STYLES[finding.severity]
-        where = f"{_where([finding, *others])}: ", "bold"
+        where = f"{where_of([finding, *others])}: ", "bold"
         yield Hanging(Text.assemble(severity, where, shortened(finding.seen)), 12)
         for label, line in (("why:", finding.matters), ("fix:", finding.fix)):
             if line:
@@ -173,19 +173,19 @@ def _each_with_remedy(groups: Iterable[Sequence[Finding]]) -> Iterator[Renderabl
 
 
 def _effects(effects: Sequence[Finding]) -> Iterator[RenderableType]:
-    groups = _alike(effects)
-    lines = [f"{_where(group)}: {shortened(group[0].seen)}" for group in groups[:MOST_EFFECTS]]
+    groups = same_findings(effects)
+    lines = [f"{where_of(group)}: {shortened(group[0].seen)}" for group in groups[:MOST_EFFECTS]]
     if left := sum(map(len, groups[MOST_EFFECTS:])):
         lines.append(f"… and {left} more; all are in --json")
     for number, line in enumerate(lines):
         yield Hanging(Text(f"        {'    ' if number else 'so: '} {line}", style="dim"), 15)
 
 
-def _where(group: Sequence[Finding]) -> str:
+def where_of(group: Sequence[Finding]) -> str:
     return folded([finding.host for finding in group]) if group[1:] else group[0].where or "all hosts"
 
 
-def _alike(findings: Iterable[Finding]) -> list[list[Finding]]:
+def same_findings(findings: Iterable[Finding]) -> list[list[Finding]]:
     """Groups findings that differ only in their host. The groups have the order of their first findings."""
     return list(grouped((it if it.peer else replace(it, host=""), it) for it in findings).values())
 

@@ -16,6 +16,7 @@ import pytest
 from overweave.backends.swarm.status import SwarmStatus
 from overweave.cli.report import (
     bench_data,
+    check_data,
     data,
     declared_networks,
     migration,
@@ -104,6 +105,7 @@ PARTS["proof"] = outline(report_of(data.matrix))
 REPORTS = {
     data: "matrix plan rebuilt preflight checkup repair audit backends state hosts_changed",
     bench_data: "benchmark tuning",
+    check_data: "verdict",
     declared_networks: "decided applied",
     migration: "planned moved ended",
     networks_data: "networks",

@@ -1,12 +1,20 @@
 // The page around the grid, its controls, and the start.
 
+function headline(green, verdict, sentence, seconds, between) {
+  byId("verdict").textContent = verdict;
+  byId("verdict").classList.toggle("green", green);
+  byId("headline").textContent = sentence;
+  byId("about").textContent = [proof.at, `in ${seconds.toFixed(1)} s`, between && `between ${between}`, `overweave ${proof.version}`].filter(Boolean).join("  \u00b7  ");
+}
+
+function tile([term, value, more]) {
+  return make("div", [make("dt", term), make("dd", [`${value}`, ...(more ? [make("small", more)] : [])])]);
+}
+
 function summary() {
   const { fleet } = proof, all = fleet.hosts * (fleet.hosts - 1), green = (fleet.cells.ok ?? 0) + (fleet.cells.slow ?? 0);
   document.title = `${proof.green ? "proven" : "NOT proven"}: ${proof.network}`;
-  byId("verdict").textContent = proof.green ? "PROVEN" : "NOT PROVEN";
-  byId("verdict").classList.toggle("green", proof.green);
-  byId("headline").textContent = `${green} of ${plural(all, "directed pair")} green on ${proof.network}`;
-  byId("about").textContent = [proof.at, `in ${proof.seconds.toFixed(1)} s`, proof.between && `between ${proof.between}`, `overweave ${proof.version}`].filter(Boolean).join("  \u00b7  ");
+  headline(proof.green, proof.green ? "PROVEN" : "NOT PROVEN", `${green} of ${plural(all, "directed pair")} green on ${proof.network}`, proof.seconds, proof.between);
   const numbers = [["hosts", fleet.hosts], ["green pairs", `${green} / ${all}`]];
   if (proof.median != null) numbers.push(["median round trip", time(proof.median)]);
   if (fleet.worst) numbers.push(["worst round trip", time(fleet.worst[0]), `${fleet.worst[1]} \u2192 ${fleet.worst[2]}`]);
@@ -28,8 +36,7 @@ function summary() {
     const sum = (column) => proof.traffic.reduce((total, row) => total + row[column], 0);
     numbers.push(["in clear", plural(sum(1), "packet"), `${sum(2).toLocaleString("en")} encrypted`]);
   }
-  byId("numbers").append(...numbers.map(([term, value, more]) =>
-    make("div", [make("dt", term), make("dd", [`${value}`, ...(more ? [make("small", more)] : [])])])));
+  byId("numbers").append(...numbers.map(tile));
 }
 
 // What the grid of a large fleet has no room for.

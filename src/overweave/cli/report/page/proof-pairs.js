@@ -1,6 +1,6 @@
 "use strict";
 // A proof, and what each of its pairs is in the current view. The parts of this script are one, in this order:
-// pairs, grid, details, page.
+// pairs, grid, details, page, check.
 // The page's data is not trusted: it is written as text only, and never as markup.
 const proof = JSON.parse(document.getElementById("data").textContent);
 const byId = (id) => document.getElementById(id);
