@@ -12,6 +12,7 @@ from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.ui import Select, WebDriverWait
 from tests.browser.chromium import chromium, console, requests
 from tests.golden.large_fleet import LargeFleet
+from tests.unit.cli.report.checks import all_broken, broken, healthy, hostile_check
 from tests.unit.cli.report.fleets import (
     AT,
     HOSTILE,
@@ -21,9 +22,11 @@ from tests.unit.cli.report.fleets import (
     fleet,
     hostile,
     two_faults,
+    without_egress,
     without_perl,
 )
 
+from overweave.cli.report import check_page
 from overweave.cli.report.html import html
 
 NUMBERS = count()
@@ -60,9 +63,9 @@ def page(browser, tmp_path):
 
 
 def written(result, folder):
-    """Address of a new file with the page."""
+    """Address of a new file with a page, or with that of a proof."""
     path = folder / f"{next(NUMBERS)}.html"
-    path.write_text(html(result, AT), encoding="utf-8")
+    path.write_text(result if isinstance(result, str) else html(result, AT), encoding="utf-8")
     return path.as_uri()
 
 
@@ -309,6 +312,51 @@ def test_words_of_hosts_are_words(page, word):
     assert not {"IMG", "SVG", "IFRAME"} & set(drawn)
     if word:
         assert drawn == built("tame")
+
+
+def test_failed_egress_is_shown_with_its_cause(page):
+    shown = page(without_egress())
+    assert shown.text("#verdict") == "NOT PROVEN"
+    assert "egress\n1 FAILED\n1 accepted, 1 unmeasured" in shown.text("#numbers")
+    assert "can't reach db:5432" in shown.text("#causes")
+    assert "host4 db:5432 unmeasured no Python" in shown.text("#more")
+
+
+def of_check(verdict):
+    return check_page.page(verdict, verdict.proof or fleet(3, pairs=()), AT)
+
+
+def test_a_check_has_its_verdict_and_its_reasons_above_the_matrix(page):
+    shown = page(of_check(broken()))
+    assert shown.browser.title == "NOT healthy: overweave"
+    assert (shown.text("#verdict"), shown.text("#headline")) == ("NOT HEALTHY", "1 probe failed, 1 error")
+    assert shown.script("[...document.querySelectorAll('#checked :is(h2, h3)')].map((h) => h.innerText)") == [
+        "Failures",
+        "FAILED peers.reach to web (host2): 1 probe",
+        "Findings",
+        "ERROR forwarding.entries on host1",
+        "WARNING kernel.arp on host[1-3]",
+        "Accepted",
+        "ACCEPTED names: legacy",
+        "Proof: 6 of 6 directed pairs green on overweave",
+    ]
+    assert "last hop: it left eth0" in shown.text(".cause.failed")
+    assert shown.kinds() == {"ok": 6}
+
+
+def test_a_healthy_check_a_large_one_and_one_without_a_proof(page):
+    assert page(of_check(healthy())).text("#verdict.green") == "HEALTHY"
+    assert "and 150 more; all are in --json" in page(of_check(all_broken(100))).text("#checked")
+    shown = page(of_check(healthy(proof=None, findings=broken().findings)))
+    assert shown.text("#checked > h2") == "Proof: it could not run"
+    assert shown.cells() == {}
+
+
+@pytest.mark.parametrize("word", HOSTILE[:3])
+def test_markup_in_a_check_is_text(page, word):
+    shown = page(of_check(hostile_check(word)))
+    assert word in shown.text("#checked")
+    assert shown.script("document.querySelectorAll('img, svg, #checked script').length") == 0
 
 
 def test_a_proof_without_an_underlay_has_one_plane(page):

@@ -10,7 +10,8 @@ from xml.etree import ElementTree
 import pytest
 from jsonschema import Draft202012Validator
 from prometheus_client.parser import text_string_to_metric_families
-from tests.unit.cli.report.fleets import fleet
+from tests.unit.cli.report.checks import healthy
+from tests.unit.cli.report.fleets import AT, fleet
 from tests.unit.cli.test_mistakes import ROOT, run
 
 from overweave.cli import options, output_files
@@ -18,7 +19,7 @@ from overweave.cli.always_written import always_written
 from overweave.cli.collection import collect
 from overweave.cli.executor import REPORTS
 from overweave.cli.overlay import conclude
-from overweave.cli.report import not_asked
+from overweave.cli.report import check_data, check_metrics, not_asked
 from overweave.core.errors import FleetError, Refused, Unreachable
 from overweave.core.not_asked import NotAsked
 from overweave.remote.lock import Locked
@@ -99,6 +100,20 @@ def test_however_it_ends(green, error, reason, message, exit_code):
     with pytest.raises(type(error)), always_written("validate-overlay", green, {}):
         raise error
     assert_red(green, reason, message, exit_code)
+
+
+def test_a_check_that_could_not_run_is_not_healthy_in_any_format(green):
+    Path(green["prometheus"]).write_text(check_metrics.metrics(healthy(), "shop", AT))
+    assert run("check", "--inventory", f"{green['json']}.none", *words(green))[0] == 2
+    data = json.loads(Path(green["json"]).read_text())
+    assert data.keys() > check_data.verdict(healthy()).keys()
+    assert (data["kind"], data["healthy"], data["reason"]) == ("check", False, "usage")
+    assert [finding["seen"] for finding in data["findings"]] == [data["error"]]
+    assert metrics(green)["overweave_healthy"] == [({"network": "shop"}, 0)]
+    assert metrics(green)["overweave_check_incomplete"] == [({"network": "shop", "reason": "usage"}, 1)]
+    assert not {"overweave_probes", "overweave_proof_green"} & set(metrics(green))
+    assert ElementTree.parse(green["junit"]).getroot().get("failures") == "1"
+    assert "NOT HEALTHY" in Path(green["html"]).read_text()
 
 
 def test_a_message_stays_text(green):

@@ -7,11 +7,13 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import cache
 
+from overweave.overlay.check.egress import with_egress
 from overweave.overlay.proof.matrix import (
     CHECKS,
     HEAVY,
     UNDERLAY,
     Cause,
+    Egress,
     Evidence,
     Isolation,
     Matrix,
@@ -86,6 +88,12 @@ def without_perl():
     wanted = ("dns", "icmp", "tcp", "mtu", "vxlan")
     made = fleet(3, lambda a, b: {"wanted": wanted}, without_perl=("host2",), left_out={})
     return replace(made, pairs=tuple(replace(pair, underlay={}) for pair in made.pairs))
+
+
+def without_egress():
+    """Four hosts, with each state of egress."""
+    states = [("failed", "a reset"), ("passed", ""), ("accepted", "no answer"), ("unmeasured", "no Python")]
+    return with_egress(fleet(4), tuple(Egress(f"host{n}", "db:5432", *it) for n, it in enumerate(states, 1)))
 
 
 def encrypted(count=3, **others):
@@ -172,6 +180,7 @@ def hostile(word):
         left_out={word: 3},
         isolation=(Isolation(word, word, word),),
         without_perl=(word,),
+        egress=(Egress(word, word, "failed", word), Egress(word, word, "unmeasured", word)),
         encryption="ESP",
         traffic={word: Traffic(1, 2, (word,), word), "b": Traffic(0, 0, (), word)},
     )
