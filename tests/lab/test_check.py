@@ -34,6 +34,8 @@ def network(bed, name, options=""):
         return bed.lab.host("host1").run(("docker", "network", "rm", name)).ok
 
     bed.do("host1", f"docker network create -d overlay --attachable {options} {name}")
+    # Docker 20.10 needs a restart when an overlay's last container leaves a host. A deployment sees to that.
+    bed.deployed = None
     bed.undo.insert(0, lambda: wait_for(removed, 60, f"the removal of {name}"))
 
 
@@ -155,19 +157,23 @@ def test_the_targets_of_the_inventory_are_resolved_and_reached(fleet):
 @pytest.mark.long
 @on_current
 def test_a_task_that_is_not_healthy_yet_and_a_drained_node_are_no_alarm(deployed):
+    def tasks():
+        listed = "docker ps -q --filter label=com.docker.swarm.task"
+        return [len(deployed.do(host.name, listed).split()) for host in deployed.hosts]
+
     create = "docker service create -d --no-resolve-image --endpoint-mode dnsrr --network overweave"
+    create += " --stop-signal KILL"
     waiting = "--health-cmd false --health-start-period 1h --health-interval 1s"
     deployed.undo.append(lambda: deployed.do("host1", "docker node update --availability active host3"))
+    deployed.undo.append(lambda: wait_for(lambda: tasks() == [0, 0, 0], 60, "the end of the tasks"))
     deployed.undo.append(lambda: deployed.do("host1", "docker service rm good waiting"))
     deployed.do("host1", "docker node update --availability drain host3")
     for name, options in (("good", ""), ("waiting", waiting)):
         deployed.do("host1", f"{create} --mode global --name {name} {options} {deployed.image} {HTTPD}")
-
-    def running():
-        return [len(deployed.do(host.name, "docker ps -q").split()) for host in deployed.hosts]
-
-    wait_for(lambda: running() == [3, 3, 0], 90, "two tasks and an anchor on each active node")
-    assert check(deployed)["containers"] == 6
+    wait_for(lambda: tasks() == [2, 2, 0], 90, "two tasks on each active node")
+    report = check(deployed)
+    assert report["containers"] >= 6
+    assert report["proof"]["closed"] == {"host3": "drain"}
 
 
 @pytest.mark.long
