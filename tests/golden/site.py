@@ -11,21 +11,23 @@ import json
 import re
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from hashlib import sha256
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from itertools import permutations
 
 from overweave.agent.memberlist import Member
 from overweave.backends import choice as backend
 from overweave.backends.cluster_store import store_agent
-from overweave.core.command import Secret
+from overweave.core.command import Result, Secret
 from overweave.core.model import ANCHOR_LABEL, AUTO, ETCD, MTU_OPTION
 from overweave.inventory import load
 from overweave.overlay.addresses import ENGINE_PORT
 from overweave.overlay.backend import with_backend
+from overweave.overlay.monitor import resolve_monitor
 from overweave.overlay.tunnel.interface import resolve_tunnel
 from overweave.remote import certificates
 from overweave.remote.certificates import Issuer
-from overweave.remote.facts import address_unit
+from overweave.remote.facts import address_unit, monitor
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.address_unit import AddressUnit
 from overweave.remote.facts.before import PATH as RECORD_PATH
@@ -94,6 +96,7 @@ from overweave.remote.steps import (
     WriteFile,
     WriteSecret,
 )
+from overweave.remote.steps.monitor import RunMonitor, StartMonitor
 from overweave.remote.stores import common, consul, etcd
 
 LOCAL = ("bridge", "host", "none")
@@ -156,6 +159,8 @@ class Box:
     backup: dict = field(default_factory=lambda: {"runs": False})
     service: dict = field(default_factory=lambda: {"program": "/usr/bin/consul"})
     tunnel: TunnelFacts = WITH_WIREGUARD
+    monitor_files: dict = field(default_factory=dict)
+    monitor: dict = field(default_factory=lambda: {"SubState": "dead", "UnitFileState": "disabled"})
 
     @property
     def at(self):
@@ -272,7 +277,23 @@ class Box:
                 connected=tuple(map(IPv4Address, self.connected)),
             ),
             tunnel=self.tunnel,
+            monitor=self._monitor(),
         )
+
+    def _monitor(self):
+        """As the real parser reads what the host would answer."""
+        files = self.monitor_files
+        if not files:
+            return monitor.MonitorFacts()
+        answers = (
+            "".join(f"{sha256(text.encode()).hexdigest()}  {path}\n" for path, text in files.items()),
+            "".join(f"{key}={value}\n" for key, value in self.monitor.items()) * (monitor.UNIT_FILE in files),
+            files.get(monitor.OPTIONS, ""),
+            files.get(monitor.CONFIG, ""),
+            f"600 0\n{files[monitor.KEY]}" if monitor.KEY in files else "",
+        )
+        asked = zip(monitor.question.queries, answers, strict=True)
+        return monitor.question.parse([Result(query, 0, answer, "") for query, answer in asked])
 
 
 class Site:
@@ -303,6 +324,7 @@ class Site:
         """As `look` settles it, where the inventory says how many servers there are, or it is a swarm."""
         fleet = _parsed(json.dumps(self.wanted))
         hosts = {n: box.facts(self.shared) for n, box in self.boxes.items()}
+        fleet = resolve_monitor(fleet, hosts)
         if fleet.backend == AUTO:
             fleet = replace(fleet, backend=backend.choose_backend(fleet, hosts)[0])
         etcd_is_wanted = fleet.backend == ETCD or fleet.store.in_etcd
@@ -498,6 +520,17 @@ class Site:
                 box.drop_in = step.content
                 if box.drop_ins == [step.replaces]:
                     box.drop_ins, box.overridden_by = [DROP_IN], ""
+            case WriteSecret(path=monitor.KEY):
+                assert step.there == (step.path in box.monitor_files)
+                box.monitor_files = box.monitor_files | {step.path: step.content.reveal()}
+            case RunMonitor() | StartMonitor():
+                box.monitor_files = box.monitor_files | getattr(step, "files", {})
+                if getattr(step, "starts", True):
+                    assert box.monitor_files.keys() == {*monitor.FILES, monitor.KEY}
+                    box.monitor = {"SubState": "running", "UnitFileState": "enabled"}
+            case RemoveUnit(unit=monitor.UNIT):
+                assert box.monitor_files.keys() <= set(step.files)
+                box.monitor_files = {}
             case WriteSecret():
                 assert step.there == (step.path in box.secret_files)
                 box.secret_files[step.path] = step.content

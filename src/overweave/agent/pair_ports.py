@@ -17,6 +17,7 @@ MEMBERLIST_PING = b"\0\x82\xa5SeqNo\x01\xa4Node\xa0"
 """It names no node, so an engine or a Consul answers it and logs nothing."""
 UDP_RETRIES, UDP_SECONDS, TCP_SECONDS = (0.2, 0.5), 1.1, 1.6
 READ_BYTES = 2048
+ANY = ("0.0.0.0", "::")  # noqa: S104
 
 
 def sender_of(data: bytes, token: str, receiver: int) -> int | None:
@@ -33,7 +34,7 @@ def owner(sockets: str, protocol: str, port: int, address: str) -> tuple[str, st
         words = line.split()
         host, _, number = words[4].rpartition(":") if len(words) > 4 else ("", "", "")
         host = host.partition("%")[0].strip("[]").replace("::ffff:", "")
-        if number == str(port) and words[0] == protocol and host in covering:
+        if number == str(port) and words[0] == protocol and (host in covering or address in ANY):
             name, _, rest = line.partition('users:(("')[2].partition('",pid=')
             name = "".join(c if c.isascii() and (c.isalnum() or c in "._-") else "?" for c in name)
             return name or "-", rest.partition(",")[0] or "0"

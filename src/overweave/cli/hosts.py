@@ -41,8 +41,8 @@ def add_host(c: FleetContext, host: str, options: Options = CHANGING_NETWORK) ->
     Add a host to a deployed overlay.
 
     Works as deploy-overlay does, on the new host alone: only faults of that host stop it. The other hosts get
-    one new entry in the list of peers in their boot unit. If an engine or a container there had to restart,
-    the task refuses. At the end all pairs are tested in both directions.
+    one new entry in the list of peers of their boot unit and their monitor. If an engine or a container there
+    had to restart, the task refuses. At the end all pairs are tested in both directions.
 
     Example: fab add-host web4
     """

@@ -28,8 +28,8 @@ def status(c: FleetContext, options: Options = READING) -> None:
     """
     Show engines, swarm or store, gossip and networks.
 
-    Ends with a verdict. Exit code 1 if something is down: an engine, a node, the store, the leader or a peer
-    of the tunnel. Sends no packets between containers: `fab validate-overlay` does.
+    Ends with a verdict. Exit code 1 if something is down: an engine, a node, the store, the leader, a peer
+    of the tunnel or a monitor. Sends no packets between containers: `fab validate-overlay` does.
 
     Example: fab status -H host1,host2
     """
@@ -40,6 +40,7 @@ def status(c: FleetContext, options: Options = READING) -> None:
             state = replace(state, unlisted=())
         elif state.led_elsewhere and not c.host_names:
             state = replace(state, down=(*state.down, f"the inventory has no {state.words.member}"))
+        state = replace(state, down=state.down + state.monitors_down)
         whole = {"healthy": state.healthy and not missing, "verdict": verdict.verdict(state, missing)}
         report = Group(text.state(state), *verdict.lines(state, missing))
         show(report, data.state(state) | whole | not_asked.data(missing), options.json)

@@ -259,10 +259,12 @@ class Images:
 
 @frozen
 class Check:
-    """``egress``: what every container must reach outside, besides another host."""
+    """``egress``: what every container must reach outside, besides another host. Unless an inventory has
+    ``decided``, monitors keep what they check."""
 
     egress: tuple[Target, ...] = ()
     accept: tuple[Accept, ...] = ()
+    decided: bool = field(default=False, compare=False)
 
 
 OWN_ADDRESS = "own"

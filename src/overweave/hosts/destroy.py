@@ -29,7 +29,7 @@ from overweave.remote.facts.networks import gather_networks
 from overweave.remote.facts.parsing import ip
 from overweave.remote.steps import Plan, some
 
-from .membership import make_forget
+from .membership import remove_traces
 
 ON_ITS_OWN = f"rm {DROP_IN_FOLDER}/*-overweave.conf; systemctl daemon-reload; systemctl restart docker"
 """The command that lets an engine continue without a store that does not answer (measured with 20.10.5)."""
@@ -93,7 +93,7 @@ def _make_teardown(session: Session, facts: FleetFacts, *, alone: bool) -> Plan:
     refuse(in_use(facts, plan))
     refuse(of_backend.unseen_users(session, facts, plan))
     last = python.remove(facts, facts.fleet.names, plan)
-    first = monitor.remove(facts, facts.fleet.names, "the deployment created it")
+    first = monitor.remove(facts, python.left_by(facts, facts.fleet.names, plan), "the deployment created it")
     return Plan(first.stages + listed.stages + plan.stages + remove_unused(facts, plan).stages + last.stages)
 
 
@@ -135,7 +135,7 @@ class _Dead:
         return make_teardown(self.session, facts, alone=alone)
 
     def forget(self) -> Plan:
-        plans = (make_forget(self.session, host.name, host)[0] for host in self.hosts)
+        plans = (remove_traces(self.session, host.name, host)[0] for host in self.hosts)
         return Plan(tuple(stage for plan in plans for stage in plan.stages))
 
     def refuse_unless_gone(self, facts: FleetFacts) -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from overweave.core.errors import Refused, refuse
 from overweave.core.findings import refusals
 from overweave.core.model import Batch, Fleet
-from overweave.overlay import changes
+from overweave.overlay import changes, monitor
 from overweave.overlay.addresses import underlay_addresses
 from overweave.overlay.backend import backend_of
 from overweave.overlay.gather import gather_facts
@@ -54,7 +54,13 @@ def make_plan(session: Session, facts: FleetFacts, batch: Batch) -> Plan:
         refuse_without_network(session, facts)
     if known_inside(facts):
         refuse(_hidden(facts))
-    return Plan(move_out(facts, batch).stages + remove(facts, facts.fleet.names).stages)
+    return Plan(tuple(stage for plan in _parts(facts, batch) for stage in plan.stages))
+
+
+def _parts(facts: FleetFacts, batch: Batch) -> tuple[Plan, ...]:
+    """To be applied one after the other: the move can be rolled back only while the tunnel is there."""
+    monitors = monitor.readdress(facts, leaves_tunnel=True)
+    return move_out(facts, batch), monitors, remove(facts, facts.fleet.names)
 
 
 def _hidden(facts: FleetFacts) -> list[Refused]:
@@ -92,8 +98,7 @@ def leave_tunnel(session: Session, facts: FleetFacts, batch: Batch, before: Befo
         if matrix.failed:
             return Plan(tuple(stages)), matrix
     facts = gather_facts(session) if stages else facts
-    # One after the other: the move can be rolled back only while the tunnel is there.
-    for plan in filter(None, (move_out(facts, batch), remove(facts, facts.fleet.names))):
+    for plan in filter(None, _parts(facts, batch)):
         changes.apply_plan(session, plan)
         stages += plan.stages
     session = session.with_fleet(replace(session.fleet, tunnel=None))

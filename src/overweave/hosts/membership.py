@@ -14,7 +14,7 @@ from overweave.core.errors import Refused, refuse
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Host
 from overweave.networks.declared.plan import departing, has_declared_networks
-from overweave.overlay import changes, deploy, python
+from overweave.overlay import changes, deploy, monitor, python
 from overweave.overlay.backend import backend_of
 from overweave.overlay.converge import converge
 from overweave.overlay.doctor import repair
@@ -79,7 +79,7 @@ def make_leave(
     plan, address = removal.plan_leave(session, live, name, address, disconnect=disconnect)
     out_of_tunnel = tunnel.leave(live.facts, name, address)
     last = python.remove(live.facts, (name,), plan)
-    first = _remove_listed_networks(session, live, name)
+    first = monitor.forget(live.facts, name, address).stages + _remove_listed_networks(session, live, name)
     return Plan(first + plan.stages + out_of_tunnel.stages + last.stages), address
 
 
@@ -103,7 +103,13 @@ def leave(session: Session, name: str, before: Before, *, disconnect: bool = Fal
 
 
 def make_forget(session: Session, name: str, host: Host | None, *, address: str = "") -> tuple[Plan, str]:
-    """The plan that removes a dead host, and the address that it had.
+    """As `remove_traces`, and the monitors stop asking for the host."""
+    plan, address = remove_traces(session, name, host, address=address)
+    return Plan(plan.stages + monitor.forget(session.found, name, address).stages), address
+
+
+def remove_traces(session: Session, name: str, host: Host | None, *, address: str = "") -> tuple[Plan, str]:
+    """The plan that removes a dead host from the overlay, and the address that it had.
 
     If the session has a host of that name, it is a new machine, and only the old machine's traces are
     removed. ``host`` is the inventory's entry; ``address`` is the old address, if the user named it.
@@ -127,7 +133,7 @@ def forget(session: Session, name: str, host: Host | None, before: Before, *, ad
 
 def make_replace(session: Session, name: str, *, address: str = "") -> tuple[Plan, Plan, str]:
     """The plans that remove the old machine's traces and add the new one, and the old machine's address."""
-    gone, address = make_forget(session, name, session.fleet.host(name), address=address)
+    gone, address = remove_traces(session, name, session.fleet.host(name), address=address)
     session.continue_with(backend_of(session.fleet).removal.with_successor(session.fleet, name, gone))
     return gone, make_add(session, (name,), after=gone), address
 
@@ -136,7 +142,9 @@ def swap(session: Session, name: str, before: Before, *, address: str = "") -> C
     """Remove the traces of a dead machine, and add the one that has its name now."""
     gone, added, address = make_replace(session, name, address=address)
     before(Plan(gone.stages + added.stages))
-    first = _until_gone(session, gone, address, partial(make_forget, session, name, session.fleet.host(name)))
+    first = _until_gone(
+        session, gone, address, partial(remove_traces, session, name, session.fleet.host(name))
+    )
 
     def again(plan: Plan) -> None:
         # The first plan was made while the old machine's traces were still there, so this one may differ.

@@ -45,7 +45,7 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
         backend=wanted.backend,
         swarm=model.Swarm(**dict(wanted.swarm)),
         tunnel=model.Tunnel(wanted.underlay.port, wanted.underlay.subnet) if wanted.underlay else None,
-        check=build_check(wanted.check, tuple(wanted.hosts)),
+        check=replace(build_check(wanted.check, tuple(wanted.hosts)), decided=True),
         monitor=build_monitor(wanted.monitor) if wanted.monitor else None,
     )
     if wanted.networks is not None:

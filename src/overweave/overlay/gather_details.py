@@ -18,6 +18,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from .addresses import Advertise, addresses, vxlan_port
 from .backend import backend_of
 from .flows import flows, in_vpn
+from .monitor import wanted_monitor
 from .session import Session
 from .tunnel.connections import connected, is_stale
 from .tunnel.move import unrouted
@@ -62,11 +63,16 @@ def _with_paths(session: Session, facts: FleetFacts) -> FleetFacts:
 
 def gather_machines(session: Session, facts: FleetFacts) -> dict[str, machine.Machine]:
     """The kernels, routes, firewalls and disks of all hosts. No packet is sent between them."""
-    by_host = flows(facts)
+    by_host, monitor = flows(facts), wanted_monitor(facts)
+    textfile = monitor.textfile if monitor else ""
     return session.each(
         session.fleet.names,
         lambda name: machine.gather_machine(
-            session.hosts[name], facts.hosts[name], clock=session.clock, flows=by_host[name]
+            session.hosts[name],
+            facts.hosts[name],
+            clock=session.clock,
+            flows=by_host[name],
+            textfile=textfile,
         ),
     ).all()
 

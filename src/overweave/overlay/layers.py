@@ -29,7 +29,7 @@ class Layer(StrEnum):
 
 
 CHECKS = {
-    Layer.HOST: "host identity images kernel move ports resources",
+    Layer.HOST: "host identity images kernel monitor move ports resources",
     Layer.ENGINE: "boot configuration engine engines journal",
     Layer.ROUTE: "addresses covered route pairs.path",
     Layer.FIREWALL: "firewall pairs tunnel.firewall",

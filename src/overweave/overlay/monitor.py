@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import TypeVar
 
-from overweave.agent.records import Settings, encode
+from overweave.agent.records import Host, Settings, encode
 from overweave.core.command import Secret
 from overweave.core.ip import is_ipv6
 from overweave.core.model import OWN_ADDRESS, Fleet, Monitor
@@ -22,6 +22,7 @@ from overweave.remote.facts.monitor import (
     CONFIG,
     KEY,
     NAME,
+    OPTION_KEYS,
     OPTIONS,
     PROGRAM,
     RUN_FOLDER,
@@ -29,11 +30,13 @@ from overweave.remote.facts.monitor import (
     UNIT_FILE,
     MonitorFacts,
 )
+from overweave.remote.facts.tunnel import INTERFACE
 from overweave.remote.steps import Plan, Stage, Step, WriteSecret, make_plan
 from overweave.remote.steps.monitor import RunMonitor, StartMonitor, remove_monitor
 
-from .addresses import underlay_addresses
-from .check.settings import settings_of
+from .addresses import Advertise, underlay_addresses
+from .backend import backend_of
+from .tunnel.interface import inner_addresses
 
 START_SCRIPT = f"""\
 {FIND_PYTHON}[ "$python" ] || {{ echo "{NO_PYTHON}"; exit 1; }}
@@ -41,9 +44,9 @@ exec "$python" -I -S {PROGRAM} {CONFIG} {KEY} {RUN_FOLDER}
 """
 """Python is looked for at each start: an upgrade of the distribution changes its name."""
 CHANGES = {
-    PROGRAM: "this version of Overweave has another program",
+    PROGRAM: "its program is not that of this version",
     OPTIONS: "its options have changed",
-    CONFIG: "the fleet's hosts, or what is to be checked, have changed",
+    CONFIG: "the hosts or the checks have changed",
 }
 T = TypeVar("T")
 
@@ -66,6 +69,11 @@ def _most_common(values: Iterable[T | None]) -> T | None:
     return next((value for value, _ in Counter(filter(None, values)).most_common(1)), None)
 
 
+def wanted_monitor(facts: FleetFacts) -> Monitor | None:
+    monitor = facts.fleet.monitor
+    return monitor if monitor and monitor.on else None
+
+
 def metrics_addresses(facts: FleetFacts, monitor: Monitor) -> dict[str, str]:
     """Where each host serves its metrics."""
     if monitor.address == OWN_ADDRESS:
@@ -73,18 +81,29 @@ def metrics_addresses(facts: FleetFacts, monitor: Monitor) -> dict[str, str]:
     return dict.fromkeys(facts.fleet.names, monitor.address)
 
 
-def files(monitor: Monitor, settings: Settings, address: str) -> dict[str, str]:
-    """The text of the files on a host, by path."""
-    from overweave.agent.monitor import Config
-
-    options = {key: getattr(monitor, key) for key in ("address", "port", "textfile", "peer_port")}
+def peer_addresses(facts: FleetFacts) -> dict[str, Advertise]:
+    """Where each monitor answers the others: inside the tunnel, if there is one."""
+    own, inside = underlay_addresses(facts)[0], inner_addresses(facts) if facts.fleet.tunnel else {}
     return {
-        START: START_SCRIPT,
-        PROGRAM: bundle("monitor"),
-        CONFIG: encode(Config(settings, address, monitor.port, monitor.textfile, monitor.peer_port)),
-        OPTIONS: json.dumps(options),
-        UNIT_FILE: render("monitor.service.j2", name=NAME, start=START, textfile=monitor.textfile),
+        name: replace(at, interface=INTERFACE, address=inside[name]) if name in inside else at
+        for name, at in own.items()
     }
+
+
+def why_stopped(installed: MonitorFacts) -> str:
+    """Why a host's monitor does not run, after "the monitor"; "" if it does."""
+    words = {
+        "running": "",
+        "": "is not installed",
+        "dead": "is stopped",
+        "start": "has not finished starting",
+    }
+    return words.get(installed.state, "keeps failing")
+
+
+def start(host: str, installed: MonitorFacts) -> list[Step]:
+    why = why_stopped(installed) or ("" if installed.enabled else "is disabled")
+    return [StartMonitor(host, f"it {why}")] if why else []
 
 
 def update(facts: FleetFacts) -> Plan:
@@ -95,53 +114,111 @@ def update(facts: FleetFacts) -> Plan:
         return Plan()
     if not monitor.on:
         return remove(facts, fleet.names, "no monitor is wanted")
+    assert monitor.key
     addresses = metrics_addresses(facts, monitor)
+    known = None if fleet.check.decided else next(iter(_installed_settings(facts).values()), None)
     new: list[Step] = []
-    known: list[Step] = []
-    for name, settings in settings_of(facts).items():
+    others: list[Step] = []
+    for name, settings in _settings(facts).items():
         installed = facts.hosts[name].monitor
-        (known if installed.there else new).extend(_steps(monitor, installed, settings, addresses[name]))
-    return make_plan(Stage("new monitors", tuple(new), True), Stage("monitors", tuple(known), True))
+        steps = others if installed.there else new
+        if installed.key != monitor.key:
+            why = "the monitors know each other by this key"
+            steps.append(WriteSecret(name, why, KEY, monitor.key, installed.has_key_file, new_folder=True))
+        wanted = settings._replace(targets=known.targets, accepts=known.accepts) if known else settings
+        run = _run(monitor, installed, wanted, addresses[name])
+        steps += [run] if run.files or installed.key != monitor.key else start(name, installed)
+    return make_plan(Stage("new monitors", tuple(new)), Stage("monitors", tuple(others)))
 
 
-def _steps(monitor: Monitor, installed: MonitorFacts, settings: Settings, address: str) -> list[Step]:
-    host, wanted = settings.host, files(monitor, settings, address)
-    digests = {path: hashlib.sha256(text.encode()).hexdigest() for path, text in wanted.items()}
-    differing = [path for path in wanted if digests[path] != installed.digests.get(path)]
-    steps: list[Step] = []
-    if monitor.key and monitor.key != installed.key:
-        why = "the monitors know each other by this key"
-        steps.append(WriteSecret(host, why, KEY, monitor.key, installed.has_key_file, new_folder=True))
-    if not (steps or differing):
-        stopped = "" if installed.runs and installed.enabled else describe(installed)
-        return [StartMonitor(host, stopped)] if stopped else []
-    why = next((CHANGES[path] for path in CHANGES if path in differing), "it differs from what is wanted")
-    run = RunMonitor(
-        host,
-        why if installed.there else "it keeps probing the containers' network",
-        {path: wanted[path] for path in differing},
-        f"[{address}]:{monitor.port}" if is_ipv6(address) else f"{address}:{monitor.port}",
-        installed.there,
-        installed.runs,
-        _textfile(monitor),
-        _textfile(installed.options),
-    )
-    return [*steps, run]
+def readdress(facts: FleetFacts, *, leaves_tunnel: bool = False) -> Plan:
+    """The plan that tells the monitors of the hosts' addresses, and changes nothing else of them."""
+    if not _installed_settings(facts):
+        return Plan()
+    wanted = _settings(facts, leaves_tunnel=leaves_tunnel)
+    return _with_hosts(facts, {name: settings.hosts for name, settings in wanted.items()})
 
 
-def describe(installed: MonitorFacts) -> str:
-    """Why a host's monitor does not do its work, now or after a reboot; "" if it does."""
-    if not installed.state:
-        return "it is not installed"
-    if not installed.runs:
-        return "it is stopped" if installed.state == "dead" else "it keeps failing"
-    return "" if installed.enabled else "it is disabled, so it ends with the next reboot"
+def forget(facts: FleetFacts, name: str, address: str) -> Plan:
+    """The plan that lets the monitors forget a host, by its name or its address, and then removes its own."""
+    staying = {*facts.fleet.names} - {name}
+
+    def stays(host: Host) -> bool:
+        at = address and address in (host.address, host.inner_address)
+        return host.name in staying or not (host.name == name or at)
+
+    known = _installed_settings(facts)
+    plan = _with_hosts(facts, {n: tuple(filter(stays, known[n].hosts)) for n in known if n != name})
+    return Plan(plan.stages + remove(facts, {name} & {*facts.fleet.names}, "the host leaves").stages)
 
 
 def remove(facts: FleetFacts, names: Collection[str], why: str) -> Plan:
     there = {name: facts.hosts[name].monitor for name in names if facts.hosts[name].monitor.there}
     steps = (remove_monitor(name, why, _textfile(installed.options)) for name, installed in there.items())
     return make_plan(Stage("monitors", tuple(steps)))
+
+
+def _installed_settings(facts: FleetFacts) -> dict[str, Settings]:
+    return {name: own for name in facts.fleet.names if (own := facts.hosts[name].monitor.settings)}
+
+
+def _settings(facts: FleetFacts, *, leaves_tunnel: bool = False) -> dict[str, Settings]:
+    """What each monitor is to know. The order of the hosts on a command line changes nothing."""
+    # Imported late: a fleet without monitors would wait for the agent's modules.
+    from .check.settings import settings_of
+
+    wanted = settings_of(facts, leaves_tunnel=leaves_tunnel)
+    named = {host.inner_address for settings in wanted.values() for host in settings.hosts}
+    known = {host.name: host for settings in _installed_settings(facts).values() for host in settings.hosts}
+    unnamed = [h for h in known.values() if h.name not in facts.fleet.names and h.inner_address not in named]
+    # A run on some hosts of the overlay must not hide the others from them.
+    if unnamed and not backend_of(facts.fleet).checks.unnamed_engines(facts):
+        unnamed = []
+    return {name: own._replace(hosts=tuple(sorted((*own.hosts, *unnamed)))) for name, own in wanted.items()}
+
+
+def _with_hosts(facts: FleetFacts, hosts: Mapping[str, tuple[Host, ...]]) -> Plan:
+    """Each monitor keeps its options and what it checks, and one that does not run is not started."""
+    steps = []
+    for name, known in _installed_settings(facts).items():
+        installed = facts.hosts[name].monitor
+        if (options := installed.options) and name in hosts and hosts[name] != known.hosts:
+            settings = known._replace(host=name, hosts=hosts[name])
+            own = settings.own.address or settings.own.inner_address
+            run = _run(
+                options, installed, settings, own if options.address == OWN_ADDRESS else options.address
+            )
+            steps.append(replace(run, why=CHANGES[CONFIG], starts=installed.runs))
+    return make_plan(Stage("monitors", tuple(steps)))
+
+
+def _run(monitor: Monitor, installed: MonitorFacts, settings: Settings, address: str) -> RunMonitor:
+    """The step that writes the files which differ."""
+    from overweave.agent.monitor import Config
+
+    wanted = {
+        START: START_SCRIPT,
+        PROGRAM: bundle("monitor"),
+        CONFIG: encode(Config(settings, address, monitor.port, monitor.textfile, monitor.peer_port)),
+        OPTIONS: json.dumps({key: getattr(monitor, key) for key in OPTION_KEYS}),
+        UNIT_FILE: render("monitor.service.j2", name=NAME, start=START, textfile=monitor.textfile),
+    }
+    files = {
+        path: text
+        for path, text in wanted.items()
+        if hashlib.sha256(text.encode()).hexdigest() != installed.digests.get(path)
+    }
+    why = next((CHANGES[path] for path in CHANGES if path in files), "it differs from what is wanted")
+    return RunMonitor(
+        settings.host,
+        why if installed.there else "it keeps probing the containers' network",
+        files,
+        f"[{address}]:{monitor.port}" if is_ipv6(address) else f"{address}:{monitor.port}",
+        installed.there,
+        installed.runs,
+        _textfile(monitor),
+        _textfile(installed.options),
+    )
 
 
 def _textfile(monitor: Monitor | None) -> str:

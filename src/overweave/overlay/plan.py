@@ -11,6 +11,7 @@ from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.overlay.preflight.checks import findings
 from overweave.remote.facts import address_unit, boot_unit
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.monitor import KEY as MONITOR_KEY
 from overweave.remote.steps import (
     ClosePorts,
     InstallTunnel,
@@ -20,7 +21,9 @@ from overweave.remote.steps import (
     RemoveContainer,
     RestartEngine,
     Step,
+    WriteSecret,
 )
+from overweave.remote.steps.monitor import RunMonitor, StartMonitor
 
 from . import gateway_bridge, monitor, python
 from .backend import backend_of
@@ -48,24 +51,23 @@ def plan_deployment(
     problems = findings(facts, replace_network=replace_network) if known is None else known
     refuse(refusals(findings_about(problems, about) if about else problems))
     overlay = backend_of(facts.fleet).plan_deploy(facts, batch)
-    plan = _in_tunnel(overlay, facts, batch)
+    plan = _around(overlay, facts, batch)
     refuse(refusals_about(plan, about) if about else ())
     first = python.install(facts, about or facts.fleet.names)
-    last = monitor.update(facts)
-    return _guard(
-        Plan(first.stages + gateway_bridge.make_bridge_first(plan, facts).stages + last.stages), facts
-    )
+    return _guard(Plan(first.stages + gateway_bridge.make_bridge_first(plan, facts).stages), facts)
 
 
-def _in_tunnel(overlay: Plan, facts: FleetFacts, batch: Batch) -> Plan:
-    """The plan of the overlay, with what its tunnel needs before and after it."""
+def _around(overlay: Plan, facts: FleetFacts, batch: Batch) -> Plan:
+    """The plan of the overlay, with what its tunnel needs before and after it, and with the monitors."""
+    monitors = monitor.update(facts)
     if not move.is_outside(facts):
-        parts = [install(facts), move.update_routes(facts), overlay, close_ports(facts)]
+        parts = [install(facts), move.update_routes(facts), overlay, close_ports(facts), monitors]
     elif all(facts.hosts[name].running for name in facts.fleet.names):
-        parts = [overlay, install(facts), move.move_in(facts, batch)]
+        # The monitors go first: they probe a port that the move closes.
+        parts = [overlay, install(facts), monitors, move.move_in(facts, batch)]
     else:
         # No move can be proven yet. The next plan has it, and needs to know how the hosts reach each other.
-        parts = [overlay, install(facts)]
+        parts = [overlay, install(facts), monitors]
     return Plan(tuple(stage for part in parts for stage in part.stages))
 
 
@@ -83,7 +85,7 @@ def findings_about(problems: Iterable[Finding], about: Collection[str]) -> list[
 
 def refusals_about(plan: Plan, about: Collection[str]) -> list[Refused]:
     """A refusal for each step that would change another host. Only this may change there: the units for its
-    boots, the settings of a tunnel, and probes that a proof has left."""
+    boots, the settings of a tunnel, its monitor, and probes that a proof has left."""
     return [
         Refused(f"another host would be changed: {step} ({step.why})", host=step.host, hint=HINT)
         for step in plan.steps
@@ -97,8 +99,12 @@ def _is_harmless(step: Step) -> bool:
             return step.unit in (boot_unit.UNIT, address_unit.UNIT)
         case InstallTunnel():
             return bool(step.previous)
-        case ClosePorts():
+        case ClosePorts() | StartMonitor():
             return True
+        case RunMonitor():
+            return step.there
+        case WriteSecret():
+            return step.path == MONITOR_KEY
         case RemoveContainer():
             return step.why == LEFT_OVER
         case _:

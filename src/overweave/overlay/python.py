@@ -6,6 +6,7 @@ from collections.abc import Collection
 
 from overweave.remote.facts import boot_unit
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.python import FAILED
 from overweave.remote.steps import Plan, RemoveFile, RemoveUnit, Stage, Step, make_plan
 from overweave.remote.steps.packages import InstallPython, RemovePython
@@ -21,24 +22,31 @@ PACKAGES = {
 on Ubuntu 18.04, RHEL 8 and SUSE 15."""
 
 
+def gets_python(host: HostFacts) -> bool:
+    return host.python.missing and not host.python.failed and host.tunnel.tools.manager in PACKAGES
+
+
+def left_by(facts: FleetFacts, names: Collection[str], removal: Plan) -> list[str]:
+    """The hosts that have no boot unit after a ``removal``: no overlay of ours stays there."""
+    leaving = {s.host for s in removal.steps if isinstance(s, RemoveUnit) and s.unit == boot_unit.UNIT}
+    return [name for name in names if name in leaving or not facts.hosts[name].boot.files]
+
+
 def install(facts: FleetFacts, names: Collection[str]) -> Plan:
     steps = []
     for name in names:
         python, manager = facts.hosts[name].python, facts.hosts[name].tunnel.tools.manager
-        if python.missing and not python.failed and manager in PACKAGES:
+        if gets_python(facts.hosts[name]):
             why = "the checks and the boot unit need Python 3.8 or later"
             steps.append(InstallPython(name, why, manager, (PACKAGES[manager][python.default],)))
     return make_plan(Stage("python", tuple(steps)))
 
 
 def remove(facts: FleetFacts, names: Collection[str], removal: Plan) -> Plan:
-    """The plan that follows a ``removal``, for the hosts that have no boot unit after it."""
-    leaving = {s.host for s in removal.steps if isinstance(s, RemoveUnit) and s.unit == boot_unit.UNIT}
+    """The plan that follows a ``removal``, for the hosts that are `left_by` it."""
     steps: list[Step] = []
-    for name in names:
+    for name in left_by(facts, names, removal):
         host, why = facts.hosts[name], "the deployment created it"
-        if host.boot.files and name not in leaving:
-            continue
         if host.python.failed:
             steps.append(RemoveFile(name, why, FAILED, with_folder=True))
         if host.python.installed:

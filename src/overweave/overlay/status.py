@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import field
 
 from overweave.core.frozen import frozen
+from overweave.core.grouping import grouped
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
@@ -16,6 +17,7 @@ from overweave.remote.steps import some
 
 from .addresses import addresses
 from .backend import Membership, Status, Words, backend_of
+from .monitor import wanted_monitor, why_stopped
 from .tunnel.interface import in_user_space, is_up
 from .tunnel.move import unrouted
 
@@ -51,12 +53,20 @@ class State:
     led_elsewhere: bool = False
     user_space: tuple[str, ...] = ()
     """Hosts whose tunnel runs in wireguard-go."""
+    monitors: Mapping[str, str] = field(default_factory=dict)
+    """What is wrong with each host's monitor, "" if it runs. Empty in a fleet without monitors."""
     data: Mapping[str, object] = field(default_factory=dict)
 
     @property
     def healthy(self) -> bool:
         """Every engine runs, is registered and sees all others, and so does every tunnel."""
         return not self.down and all(map(self.is_well, self.hosts))
+
+    @property
+    def monitors_down(self) -> tuple[str, ...]:
+        """Sentences. They are not in ``down``: nothing that waits for engines needs a monitor."""
+        alike = grouped((why, name) for name, why in self.monitors.items() if why)
+        return tuple(f"{some(names)}: the monitor {why}" for why, names in alike.items())
 
     def is_well(self, host: HostState) -> bool:
         return host.tunnel_whole and host.registered and host.sees == len(self.hosts) - 1
@@ -66,6 +76,7 @@ def summarize(facts: FleetFacts) -> State:
     """The state of all hosts, of their control plane, and of their overlays."""
     status = backend_of(facts.fleet).status
     members = status.hosts(facts)
+    monitored = facts.fleet.names if wanted_monitor(facts) and _is_deployed(facts) else ()
     alike: dict[str, list[str]] = {}
     for name, what in _down(facts, members):
         alike.setdefault(what, []).extend([name] if name else [])
@@ -80,6 +91,7 @@ def summarize(facts: FleetFacts) -> State:
         deployed=_is_deployed(facts),
         led_elsewhere=status.is_led_elsewhere(facts),
         user_space=tuple(name for name, host in facts.hosts.items() if is_up(host) and in_user_space(host)),
+        monitors={name: why_stopped(facts.hosts[name].monitor) for name in monitored},
         data=status.data,
     )
 

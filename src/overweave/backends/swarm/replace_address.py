@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from overweave.core.errors import OverweaveError, Refused, refuse
 from overweave.core.findings import refusals
-from overweave.overlay import changes
+from overweave.overlay import changes, monitor
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import gather_details
 from overweave.overlay.preflight import firewall, paths, tunnel
@@ -36,13 +36,14 @@ def make_plan(session: Session, facts: FleetFacts, name: str) -> Plan:
     if host.rejoining:
         note = read_record(session.hosts[name])
     elif host.advertised == rejoin.new_address(facts, name):
-        return Plan()
+        return monitor.readdress(facts)
     else:
         note = rejoin.make_note(facts, name, gather_connections(session.hosts[name], facts.engines[name]))
     # A host that has left must be able to come back.
     then = gather_details(session, rejoin.as_left(facts, name))
     refuse(refusals([f for check in (firewall.rules, paths.paths, tunnel.reachability) for f in check(then)]))
-    return rejoin.rejoin(replace(facts, survey=then.survey), name, note)
+    plan = rejoin.rejoin(replace(facts, survey=then.survey), name, note)
+    return Plan(plan.stages + monitor.readdress(then).stages)
 
 
 def carry_out(session: Session, plan: Plan) -> Matrix:

@@ -36,6 +36,9 @@ def verdict(state: State, missing: NotAsked) -> str:
 
 
 def lines(state: State, missing: NotAsked) -> Iterator[RenderableType]:
+    if state.monitors:
+        running = sum(not why for why in state.monitors.values())
+        yield Text(f"monitors: {running} of {len(state.monitors)} run", "red" if state.monitors_down else "")
     if state.user_space:
         slow = f"tunnel: in user space on {named(state.user_space)}, which is much slower than the kernel"
         yield Hanging(Text(slow), 2)

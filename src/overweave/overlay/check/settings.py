@@ -13,13 +13,14 @@ from overweave.remote.facts.fleet import FleetFacts
 GOSSIP = 7946
 
 
-def settings_of(facts: FleetFacts) -> dict[str, Settings]:
-    """For each host that has an address to advertise."""
+def settings_of(facts: FleetFacts, *, leaves_tunnel: bool = False) -> dict[str, Settings]:
+    """For each host that has an address to advertise. ``leaves_tunnel``: as they are when that is gone."""
     fleet, own = facts.fleet, underlay_addresses(facts)[0]
-    inside = tunnel_interfaces(fleet, facts.hosts) if fleet.tunnel else {}
+    in_tunnel = fleet.tunnel and not leaves_tunnel
+    inside = tunnel_interfaces(fleet, facts.hosts) if in_tunnel else {}
     # Firewalls let the gossip pass between hosts, but a tunnel closes its port outside. Never ssh's port:
     # a firewall that limits its rate would lock the host out.
-    port = DISCARD if fleet.tunnel else GOSSIP
+    port = DISCARD if in_tunnel else GOSSIP
 
     def host(name: str, address: str) -> Host:
         inner = str(inside[name].ip) if name in inside else address

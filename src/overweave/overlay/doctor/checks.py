@@ -9,7 +9,7 @@ from overweave.overlay.backend_checks import merged
 from overweave.overlay.layers import rank
 from overweave.remote.facts.live import Live
 
-from . import containers, endpoints, engines, forwarding, from_preflight, leftovers, tunnel
+from . import containers, endpoints, engines, forwarding, from_preflight, leftovers, monitors, tunnel
 from .fault import Fault
 from .places import Places, find
 
@@ -30,6 +30,8 @@ CHECKS: tuple[Check, ...] = (
     leftovers.devices,
     leftovers.namespaces,
     engines.booting,
+    monitors.running,
+    monitors.peers,
     from_preflight.preflight_findings,
     engines.journals,
 )

@@ -31,6 +31,7 @@ from overweave.remote.steps import (
     UnlockSwarm,
     make_plan,
 )
+from overweave.remote.steps.monitor import StartMonitor
 
 from .endpoints import holding
 from .fault import Checkup, Fault
@@ -71,6 +72,7 @@ def plan_repair(
         Stage("stale endpoints", disconnects),
         Stage("addresses that stay", _reserved_again(live, disconnects)),
         Stage("left devices", _of_kind(steps, RemoveVxlan, lambda s: (s.host, s.namespace, s.device))),
+        Stage("monitors", _of_kind(steps, StartMonitor, lambda s: s.host)),
         Stage("new addresses", _of_kind(steps, RejoinNetwork, lambda s: (s.host, s.container, s.network))),
         *_restarts(live, _of_kind(steps, RestartEngine, lambda s: s.host)),
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from functools import reduce
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from operator import or_
@@ -13,6 +14,7 @@ from overweave.core.grouping import grouped
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import Advertise, addresses
 from overweave.overlay.backend import backend_of
+from overweave.overlay.monitor import peer_addresses
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -24,7 +26,7 @@ from overweave.remote.firewall.rules import Address, Packet, RuleAction, Tool
 from .engine import writes_no_rules
 from .firewall_relay import Samples, relays
 from .firewall_tunnel import tunnel_port as tunnel_port
-from .needed_ports import GOSSIP, needs_by_host, vxlan_udp_port
+from .needed_ports import GOSSIP, needs_by_host, peer_need, vxlan_udp_port
 
 MANY = 10
 """The most findings about rules for one host, which may drop everything in a thousand ways."""
@@ -79,6 +81,17 @@ class _Plane:
 
 
 def _planes(facts: FleetFacts) -> list[_Plane]:
+    """The overlay's, with the monitors' port. At the same addresses, one rule gets one finding."""
+    first, *others = _planes_of_overlay(facts)
+    if not (need := peer_need(facts)):
+        return [first, *others]
+    own = peer_addresses(facts)
+    if all(name in own and own[name].address == at.address for name, at in first.advertise.items()):
+        return [replace(first, ports={n: [*ports, need.port] for n, ports in first.ports.items()}), *others]
+    return [first, *others, _Plane(own, {}, {name: [need.port] for name in own})]
+
+
+def _planes_of_overlay(facts: FleetFacts) -> list[_Plane]:
     """Two if VXLAN has addresses of its own."""
     backend = backend_of(facts.fleet)
     data = (addresses(facts)[0], backend.routers(facts))
@@ -126,18 +139,20 @@ def _judge_plane(facts: FleetFacts, plane: _Plane) -> Iterator[_Verdict]:
 def _as_finding(facts: FleetFacts, verdict: _Verdict) -> Finding:
     frames, peers = vxlan_udp_port(facts), tuple(dict.fromkeys(verdict.packets.values()))
     firewall = facts.machines[verdict.host].firewall
-    planes = (Outage.DATA if _port_of(p) == frames else Outage.CONTROL for p in verdict.packets)
+    need = peer_need(facts)
+    of_overlay = [packet for packet in verdict.packets if not need or _port_of(packet) != need.port]
+    planes = (Outage.DATA if _port_of(p) == frames else Outage.CONTROL for p in of_overlay)
     ports = ", ".join(dict.fromkeys(f"{p.protocol} {p.port}" for p in verdict.packets))
     return Finding(
         "firewall.output" if verdict.outgoing else "firewall.input",
         Severity.ERROR if verdict.certain else Severity.NOTE,
         f"{describe_rule(verdict.dropped)} {'drops' if verdict.certain else 'may drop'} {ports} "
         f"{'to' if verdict.outgoing else 'from'} {', '.join(peers)}",
-        _matters(verdict.packets, frames),
+        need.matters if need and not of_overlay else _matters(of_overlay, frames),
         remedy(verdict.dropped, list(verdict.packets), own=verdict.own, firewall=firewall),
         verdict.host,
         others=peers,
-        breaks=reduce(or_, planes),
+        breaks=reduce(or_, planes, Outage(0)),
     )
 
 

@@ -18,7 +18,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from . import foreign_vxlan
 from .directions import Direction, Group, arrows, groups, some_names
 from .firewall import explained
-from .needed_ports import ENGINE, GOSSIP_ISSUES, needs, vxlan_udp_port
+from .needed_ports import ENGINE, GOSSIP_ISSUES, needs, peer_need, vxlan_udp_port
 
 
 def measured(facts: FleetFacts) -> Iterator[Finding]:
@@ -106,7 +106,7 @@ def paths(facts: FleetFacts) -> Iterator[Finding]:
 
     yield from check(frames, f"names resolve and nothing answers ({GOSSIP_ISSUES})")
     spare: dict[Direction, list[Port]] = {}
-    for need in needs(facts):
+    for need in filter(None, (*needs(facts), peer_need(facts))):
         if need.vital:
             yield from check(need.port, need.matters)
         else:

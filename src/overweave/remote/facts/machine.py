@@ -17,7 +17,7 @@ from .engine import Engine
 from .firewall import Firewall
 from .host import HostFacts
 from .kernel import Kernel
-from .question import ask_all, output_of
+from .question import ask_all, output_of, success_of
 from .routing import Flow, RouteLookups, Routing
 from .systemd import Service
 from .vxlan_devices import VxlanDevice
@@ -55,6 +55,7 @@ class Machine:
     services: tuple[Service, ...]
     routing: Routing = field(default_factory=Routing)
     vxlans: tuple[VxlanDevice, ...] = ()
+    lacks_textfile_folder: bool = False
 
 
 def root_of(host: HostFacts) -> str:
@@ -62,14 +63,17 @@ def root_of(host: HostFacts) -> str:
     return (host.engine.root if isinstance(host.engine, Engine) else "") or "/var/lib/docker"
 
 
-def gather_machine(reader: Reader, host: HostFacts, *, clock: Clock, flows: Sequence[Flow] = ()) -> Machine:
+def gather_machine(
+    reader: Reader, host: HostFacts, *, clock: Clock, flows: Sequence[Flow] = (), textfile: str = ""
+) -> Machine:
     """Ask a host in one round trip, or two if one of its ``flows`` takes an unexpected route. Raises
-    `ConnectionProblem` if it can't be reached."""
+    `ConnectionProblem` if it can't be reached. ``textfile`` is the folder for a monitor's metrics."""
     addressed = [i.name for i in host.interfaces.all if i.addresses and not i.is_dockers]
     of_kernel = kernel.question(addressed)
     in_containerd = isinstance(host.engine, Engine) and host.engine.in_containerd
     of_disks = disks.question(root_of(host), in_containerd=in_containerd)
     lookups = RouteLookups(flows)
+    folders = [success_of(query("test", "-d", textfile))] if textfile else []
     asked = clock.monotonic()
     answers = ask_all(
         reader,
@@ -81,6 +85,7 @@ def gather_machine(reader: Reader, host: HostFacts, *, clock: Clock, flows: Sequ
         systemd.question,
         vxlan_devices.question,
         *lookups.questions,
+        *folders,
     )
     answered = clock.monotonic()
     return Machine(
@@ -92,4 +97,5 @@ def gather_machine(reader: Reader, host: HostFacts, *, clock: Clock, flows: Sequ
         services=answers[systemd.question],
         routing=lookups.routing(reader, answers),
         vxlans=answers[vxlan_devices.question],
+        lacks_textfile_folder=not all(answers[folder] for folder in folders),
     )

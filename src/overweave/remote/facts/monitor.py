@@ -25,6 +25,7 @@ FOLDER = f"{STATE_FOLDER}/monitor"
 START, PROGRAM, CONFIG = f"{FOLDER}/start.sh", f"{FOLDER}/monitor.py", f"{FOLDER}/config.json"
 OPTIONS = f"{FOLDER}/options.json"
 """What the inventory said of the monitor, for later runs that say nothing."""
+OPTION_KEYS = ("address", "port", "textfile", "peer_port")
 KEY = f"{FOLDER}/key"
 FILES = (START, PROGRAM, CONFIG, OPTIONS, UNIT_FILE)
 
@@ -52,7 +53,7 @@ class MonitorFacts:
 def _options(text: str) -> Monitor | None:
     try:
         given = parse(text)
-        address, port, textfile, peer_port = (given[k] for k in ("address", "port", "textfile", "peer_port"))
+        address, port, textfile, peer_port = (given[k] for k in OPTION_KEYS)
         valid = (
             (address == OWN_ADDRESS or is_ip(address))
             and all(type(number) is int and 0 < number < 65536 for number in (port, peer_port))

@@ -57,7 +57,7 @@ def remove_monitor(host: str, why: str, textfile: str) -> RemoveUnit:
 class RunMonitor(HostStep):
     """Write the monitor's ``files`` (text by path), start it again, and wait until it runs. ``there``: the
     host has one, which ``runs`` or not. ``textfile`` and ``former_textfile`` are the paths to which the new
-    one and the old one write their metrics, "" for none."""
+    one and the old one write their metrics, "" for none. Unless it ``starts``, only the files change."""
 
     files: Mapping[str, str] = field(repr=False)
     listens: str
@@ -65,6 +65,7 @@ class RunMonitor(HostStep):
     runs: bool = False
     textfile: str = ""
     former_textfile: str = ""
+    starts: bool = True
 
     def __str__(self) -> str:
         return f"{'update' if self.there else 'install'} {UNIT}, with its metrics at {self.listens}"
@@ -72,7 +73,8 @@ class RunMonitor(HostStep):
     def run(self, context: StepContext) -> None:
         # By standard input: the program is too large for a command line.
         list(context.writers[self.host].do_all([write_file(*file) for file in self.files.items()]))
-        start(context, self.host, *({self.former_textfile} - {self.textfile, ""}))
+        if self.starts:
+            start(context, self.host, *({self.former_textfile} - {self.textfile, ""}))
 
     def undo(self) -> UndoRecord:
         if not self.there:

@@ -1,0 +1,39 @@
+"""Can each host run a monitor? Its ports are checked with the overlay's."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from overweave.core.findings import Finding, error
+from overweave.overlay.monitor import wanted_monitor
+from overweave.overlay.python import gets_python
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.python import FAILED
+
+
+def hosts(facts: FleetFacts) -> Iterator[Finding]:
+    if not (monitor := wanted_monitor(facts)):
+        return
+    for name in facts.fleet.names:
+        host, machine = facts.hosts[name], facts.machines.get(name)
+        if host.python.missing and not gets_python(host):
+            why = (
+                f"it could not be installed: see {FAILED}"
+                if host.python.failed
+                else "no known package manager"
+            )
+            yield error(
+                "monitor.python",
+                f"the monitor needs Python 3.8 or later, and the host has none ({why})",
+                fix="install Python there, or deploy without monitors: `fab deploy-overlay --no-monitor`",
+                host=name,
+            )
+        if machine and machine.lacks_textfile_folder:
+            yield error(
+                "monitor.textfile",
+                f"there is no folder {monitor.textfile}",
+                matters="the monitor is to write its metrics there, for node_exporter",
+                fix="set `textfile:` below `monitor:` to node_exporter's `--collector.textfile.directory`, "
+                f"or `mkdir -p {monitor.textfile}` there",
+                host=name,
+            )
