@@ -1,14 +1,16 @@
-"""Two runs at once on the same hosts: one works, the other is told or waits; a dead one keeps nobody out."""
+"""Several runs at once: readers share hosts, a change has them alone, a dead run keeps nobody out."""
 
 from __future__ import annotations
 
 import re
 import signal
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pytest
 from tests.lab.bed import GREEN, NET, NOTHING_TO_DO
-from tests.lab.marks import on_current
+from tests.lab.marks import on_both, on_current
+
+from overweave.remote.audit import FILE, FOLDER
 
 pytestmark = pytest.mark.lab
 
@@ -58,28 +60,63 @@ def test_a_second_run_is_told_who_has_the_hosts_and_waits_if_it_shall(clean):
     assert out == NOTHING_TO_DO
 
 
-def test_waiting_ends_when_its_time_is_over(deployed):
-    with under_way(deployed, "gathering facts", "consul-ui"):
-        # Looking at things needs no lock.
-        deployed.fab("status").ok()
-    with under_way(deployed, "proof: 6 directed pairs", "validate-overlay") as first:
-        first.send_signal(signal.SIGSTOP)
-        ran = deployed.fab("validate-overlay", "--wait-lock", "1")
-        first.send_signal(signal.SIGCONT)
-        first.communicate()
-    assert ran.status == 4, ran
-    assert re.fullmatch(HELD.format("validate-overlay"), ran.said), ran.said
+@on_current
+def test_a_change_waits_for_a_reader_and_keeps_new_ones_out(deployed):
+    with under_way(deployed, "gathering facts", "doctor") as reader:
+        reader.send_signal(signal.SIGSTOP)
+        waiting = "waiting for a read-only run to end: doctor by "
+        with under_way(deployed, waiting, "deploy-overlay", "--yes") as change:
+            late = deployed.fab("check", "--wait-lock", "1")
+            reader.send_signal(signal.SIGCONT)
+            (_, read), (out, changed) = reader.communicate(), change.communicate()
+    assert late.status == 4, late
+    assert re.fullmatch(HELD.format("deploy-overlay"), late.said), late.said
+    assert reader.returncode == 0, read
+    assert change.returncode == 0, changed
+    assert GREEN in out or out == NOTHING_TO_DO
+
+
+READERS = (
+    "check",
+    "doctor",
+    "preflight",
+    "plan-overlay",
+    "validate-overlay",
+    "validate-overlay --new-containers",
+    "validate-overlay --new-containers --check icmp",
+)
+
+
+@on_both
+def test_readers_that_start_together_all_get_right_results(deployed):
+    before, audited = deployed.state(), deployed.do("host2", f"cat {FOLDER}/{FILE}")
+    with ExitStack() as stack:
+        runs = [
+            stack.enter_context(deployed.start(*w.split(), inventory=deployed.inventory)) for w in READERS
+        ]
+        ended = [(*run.communicate(), run.returncode) for run in runs]
+    for words, (out, err, status) in zip(READERS, ended, strict=True):
+        assert status == 0, (words, out, err)
+        assert "remove container" not in out + err, "a live run's probe is no leftover"
+    assert ended[READERS.index("plan-overlay")][0] == "nothing to do\n"
+    assert deployed.state() == before
+    assert deployed.do("host2", f"cat {FOLDER}/{FILE}") == audited
 
 
 @on_current
-def test_two_that_start_together_never_work_both(deployed):
-    before = deployed.state()
-    for _ in range(3):
-        runs = [deployed.start("validate-overlay", inventory=deployed.inventory) for _ in range(4)]
-        ended = [(*run.communicate(), run.returncode) for run in runs]
-        assert sorted(status for *_, status in ended)[1:] == [4, 4, 4], ended
-        assert min(status for *_, status in ended) in (0, 4)
-    assert deployed.state() == before
+def test_a_reader_waits_for_the_probes_of_another_and_removes_them_if_that_one_is_killed(deployed):
+    with under_way(deployed, "proof: 6 directed pairs", "validate-overlay", "--new-containers") as first:
+        first.send_signal(signal.SIGSTOP)
+        probes = deployed.probes()
+        waiting = "waiting for another run's measurement: validate-overlay by "
+        with under_way(deployed, waiting, "validate-overlay") as second:
+            assert len(probes) == 3
+            assert deployed.probes() == probes
+            first.kill()
+            out, err = second.communicate()
+    assert second.returncode == 0, err
+    assert GREEN in out
+    assert deployed.probes() == []
 
 
 @pytest.mark.long
@@ -98,7 +135,7 @@ def test_a_run_that_was_killed_keeps_nobody_out(clean, line, words):
         first.send_signal(signal.SIGSTOP)
         second = clean.start("deploy-overlay", "--yes", "--wait-lock", "60", inventory=clean.inventory)
         with second:
-            read_until(second, "waiting for the lock")
+            read_until(second, "waiting for ")
             first.kill()
             read_until(second, "gathering facts")
             out, err = second.communicate(timeout=140)

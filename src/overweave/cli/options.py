@@ -46,7 +46,7 @@ HELP = {
     **BATCH,
     **PROOF,
     "accept-new-host-keys": "write unknown ssh host keys to known_hosts instead of refusing them",
-    "wait-lock": "seconds to wait for another run on these hosts (default: don't wait)",
+    "wait-lock": "seconds to wait for another run on these hosts (default: a change waits 120 for readers)",
     "dry-run": "print the plan, and change nothing",
     "from-step": "start at this step; a runbook that stops names the step to continue with",
     "check": f"only checks whose name matches this regular expression: {', '.join(NAMES)}",

@@ -56,9 +56,10 @@ def open_session(
 ) -> Iterator[Session]:
     """Connections to the hosts that the command line asks for.
 
-    ``task`` is the name of a task that no other run may disturb: it locks the hosts. ``wait_lock`` is how
-    many seconds to wait for another run. With ``skip_unreachable``, the task continues without hosts that
-    don't answer, and ends with `NOT_ASKED`. ``among`` replaces the fleet of the command line.
+    ``task`` is the name of a task that no change may disturb: it locks the hosts, together with other
+    readers if it is ``read_only``. ``wait_lock`` is how many seconds to wait for another run. With
+    ``skip_unreachable``, the task continues without hosts that don't answer, and ends with `NOT_ASKED`.
+    ``among`` replaces the fleet of the command line.
     """
     from overweave.overlay.session import connect
     from overweave.remote.apply.containers import named_at_the_end
@@ -70,8 +71,9 @@ def open_session(
     wanted = fleet_of(c, inventory, progress, **changes) if among is None else among
     if pending := output_files.PENDING.get():
         pending.fleet = wanted
+    exclusive = bool(task) and not read_only
     with contextlib.ExitStack() as stack:
-        log = stack.enter_context(logged(c.task_name, progress))
+        log = stack.enter_context(logged(c.task_name, progress, may_change=exclusive))
         progress.also = log.note
 
         def record(entry: Record) -> None:
@@ -90,11 +92,11 @@ def open_session(
         )
         stack.enter_context(named_at_the_end(opened.unstarted, progress))
         stack.enter_context(marked(opened))
+        run = this_run(task or c.task_name)
+        if not exclusive:
+            opened.take_turns(run)
         if task:
-            run = this_run(task)
-            opened.read_only(
-                lambda: stack.enter_context(opened.locked(run, wait_lock, changes=not read_only))
-            )
+            opened.read_only(lambda: stack.enter_context(opened.locked(run, wait_lock, changes=exclusive)))
         yield opened
 
 
@@ -136,9 +138,14 @@ def this_run(task: str) -> Run:
     """Describes this run for the locks and audit logs on hosts."""
     from overweave.remote.audit import Run
 
+    try:
+        user = getpass.getuser()
+    except (KeyError, OSError):
+        # A container may run with a user id that has no name.
+        user = str(os.getuid())
     return Run(
         id=token_hex(4),
-        who=f"{getpass.getuser()}@{socket.gethostname()}",
+        who=f"{user}@{socket.gethostname()}",
         sudo_user=os.environ.get("SUDO_USER", ""),
         version=__version__,
         task=task,

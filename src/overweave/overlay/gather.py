@@ -16,6 +16,7 @@ from overweave.remote.facts.swarm.nodes import ERROR
 
 from .backend import backend_of, with_backend
 from .monitor import resolve_monitor
+from .network import has_probes
 from .session import Session
 from .status import summarize
 from .tunnel.interface import resolve_tunnel
@@ -34,6 +35,10 @@ def gather_facts(session: Session) -> FleetFacts:
     """The facts of the hosts and of their control plane. The session remembers them."""
     session.progress("", "gathering facts")
     hosts = _gather_hosts(session)
+    if session.lock.shared and has_probes(hosts.values()):
+        # They may be those of a live reader. What is still there in this run's turn was left by a dead one.
+        with session.turn():
+            hosts = _gather_hosts(session)
     fleet = resolve_tunnel(with_backend(session.fleet, hosts, session.progress), hosts)
     session.continue_with(resolve_monitor(fleet, hosts))
     return session.remember(backend_of(session.fleet).gather(session, hosts))

@@ -34,11 +34,12 @@ def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
     session.progress("", "running preflight checks, on all hosts and between them")
     machines = meanwhile(partial(gather_machines, session, facts))
     facts = backend_of(session.fleet).gather_details(session, facts)
-    facts = replace(_with_paths(session, facts), machines=machines())
-    if _vpn_is_silent(facts):
-        session.progress("", "nothing arrives through the VPN: measuring again, after its next handshake")
-        session.clock.pause(HANDSHAKE_SECONDS)
-        facts = _with_paths(session, facts)
+    with session.turn():
+        facts = replace(_with_paths(session, facts), machines=machines())
+        if _vpn_is_silent(facts):
+            session.progress("", "nothing arrives through the VPN: measuring again, after its next handshake")
+            session.clock.pause(HANDSHAKE_SECONDS)
+            facts = _with_paths(session, facts)
     return facts
 
 
@@ -97,6 +98,7 @@ def measure_paths(session: Session, facts: FleetFacts, *, mtu: int) -> PairFacts
 
     backend = backend_of(facts.fleet)
     data, control = addresses(facts)[0], backend.control_addresses(facts)
-    if data == control:
-        return between(data, ports=True)
-    return between(data, ports=False).with_ports_of(between(control, ports=True, control=True))
+    with session.turn():
+        if data == control:
+            return between(data, ports=True)
+        return between(data, ports=False).with_ports_of(between(control, ports=True, control=True))

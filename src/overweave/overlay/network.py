@@ -166,5 +166,9 @@ def remove_gateway_bridge(host: HostFacts, why: str) -> list[RemoveNetwork]:
     return [RemoveNetwork(host.name, why, n.name) for n in host.networks if n.name == GATEWAY_BRIDGE]
 
 
+def has_probes(hosts: Iterable[HostFacts]) -> bool:
+    return any(map(remove_left_over_probes, hosts))
+
+
 def remove_left_over_probes(host: HostFacts) -> list[RemoveContainer]:
     return [RemoveContainer(host.name, LEFT_OVER, c.name) for c in host.containers if PROBE_LABEL in c.labels]

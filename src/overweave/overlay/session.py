@@ -19,7 +19,7 @@ from overweave.core.waiting import SystemClock
 from overweave.remote.audit import Audit, Run, Silent
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.lock import FleetLock, hold
+from overweave.remote.lock import FleetLock, Turns, hold
 from overweave.remote.ssh.host import SshHost
 from overweave.remote.ssh.jump_hosts import JumpHosts
 
@@ -38,6 +38,7 @@ class Session:
     - ``not_asked``: the hosts that don't answer, and are left out of `fleet` and ``hosts``; None if all hosts
       are needed. ``hanging``: those of them that ssh still reaches.
     - ``unstarted``: errors about containers that did not start again after their engine restarted.
+    - ``turns``: None if this run need not take turns, because it has the hosts to itself.
     """
 
     wanted: Fleet
@@ -52,6 +53,7 @@ class Session:
     record: Recorder = unrecorded
     not_asked: NotAsked | None = None
     hanging: Mapping[str, SshHost] = field(default_factory=dict)
+    turns: Turns | None = None
 
     @property
     def fleet(self) -> Fleet:
@@ -128,8 +130,8 @@ class Session:
     def locked(self, run: Run, wait_seconds: float, *, changes: bool = True) -> Iterator[None]:
         """Hold the locks of all hosts, and record changes in their audit logs.
 
-        ``changes`` is false for a read-only run, which does not roll back what a dead run has left. Raises
-        `Locked`, which names the holder, if the locks are not free within ``wait_seconds``.
+        ``changes`` is false for a read-only run, which shares the locks, and does not roll back what a dead
+        run has left. Raises `Locked`, which names the holder, if they are not free within ``wait_seconds``.
         """
         with hold(
             self.hosts,
@@ -142,6 +144,15 @@ class Session:
         ) as self.lock:
             self.audit = Audit(self.hosts, run, cancel=self.cancel, warn=self.progress)
             yield
+
+    def take_turns(self, run: Run) -> None:
+        """Other readers may be on the hosts, so `turn` has to wait for them."""
+        self.turns = Turns(run, self.clock, self.cancel, self.progress)
+
+    def turn(self) -> contextlib.AbstractContextManager[None]:
+        """A block that no other reader's block overlaps: for work that binds fixed ports, loads the network,
+        or starts or removes temporary containers."""
+        return self.turns.take(self.hosts) if self.turns else contextlib.nullcontext()
 
     def wait_for_ever(self) -> None:
         """Wait until Ctrl-C, or until a connection is lost (`ConnectionProblem`)."""

@@ -1,19 +1,23 @@
-"""The fleet lock: no two runs change a host at once, and a run that died keeps nobody out.
+"""The fleet lock: a change has its hosts to itself, readers share them, and a dead run keeps nobody out.
 
 On every host a program holds a kernel lock (flock) while the run's ssh connection lives and its heartbeat
 arrives. A run that is killed frees the lock at once; if its machine loses power, the lock is free after
 `HEARTBEAT_TIMEOUT_SECONDS`. Before anybody else gets the lock, the program rolls back the changes that the
 run has not committed (see `undo`). The next run waits for that, and for an engine restart that the dead run
 has begun.
+
+Readers take turns at a second lock, for work in which they would disturb each other.
 """
 
 from __future__ import annotations
 
 import contextlib
 import json
+import math
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from enum import StrEnum
 from functools import partial
 from random import uniform
 
@@ -39,6 +43,8 @@ NOTICE_SECONDS = 5.0
 """After so long without an answer, the run says what it waits for."""
 ROLLBACK_SECONDS = 180.0
 """How long a host may take to undo the changes of a dead run, before it gives the lock."""
+READERS_SECONDS = 120.0
+"""How long a change waits for readers, unless it is told to wait longer."""
 _RESTARTING = """\
 marker=$1
 shift
@@ -60,6 +66,12 @@ class Locked(Refused):
     """Another run has the lock of some hosts."""
 
 
+class Mode(StrEnum):
+    CHANGE = "change"
+    READ = "read"
+    TURN = "turn"
+
+
 @frozen
 class Holder:
     """Who has the lock of a host, in words. ``run`` is the id of that run, and ``host`` its name for the
@@ -73,9 +85,10 @@ class Holder:
 @dataclass
 class FleetLock:
     """The locks that this run holds. ``streams`` lead to the programs that hold them, and ``heard`` is when
-    each of these last answered."""
+    each of these last answered. ``shared``: other readers may have them, too."""
 
     clock: Clock
+    shared: bool = False
     streams: dict[str, Stream] = field(default_factory=dict)
     heard: dict[str, float] = field(default_factory=dict)
 
@@ -133,7 +146,23 @@ class FleetLock:
         self.streams.clear()
 
 
-@contextlib.contextmanager
+@frozen
+class _Request:
+    """``shown`` has what the run has said that it waits for."""
+
+    writers: Mapping[str, Writer]
+    run: Run
+    mode: Mode
+    cancel: Cancel
+    progress: Progress
+    shown: set[str] = field(default_factory=set)
+
+    def show_wait(self, why: str) -> None:
+        if why not in self.shown:
+            self.shown.add(why)
+            self.progress("", why)
+
+
 def hold(
     writers: Mapping[str, Writer],
     run: Run,
@@ -143,26 +172,55 @@ def hold(
     cancel: Cancel,
     progress: Progress,
     changes: bool = True,
-) -> Iterator[FleetLock]:
-    """Hold the locks of all hosts, or of none. ``wait_seconds`` is how long to wait for other runs.
+) -> contextlib.AbstractContextManager[FleetLock]:
+    """Hold the locks of all hosts, or of none. ``wait_seconds`` is how long to wait for a change. A change
+    waits at least `READERS_SECONDS` for readers, and no new ones get in meanwhile.
 
     Without ``changes`` this run only reads: the changes of a dead run stay on its hosts, with a warning.
     Raises `Locked`, which says who holds the locks, from where, since when and for what. Raises `Refused` if
     two hosts are one machine: this run would wait for itself.
     """
-    held = FleetLock(clock)
-    shown = ""
+    mode = Mode.CHANGE if changes else Mode.READ
+    return _hold(_Request(writers, run, mode, cancel, progress), wait_seconds, clock)
+
+
+@dataclass
+class Turns:
+    """Lets one reader at a time measure between hosts, or have temporary containers on them."""
+
+    run: Run
+    clock: Clock
+    cancel: Cancel
+    progress: Progress
+    taken: bool = False
+
+    @contextlib.contextmanager
+    def take(self, writers: Mapping[str, Writer]) -> Iterator[None]:
+        """Wait as long as live runs have the turn on any of these hosts. Blocks may be nested."""
+        if self.taken:
+            yield
+            return
+        with _hold(_Request(writers, self.run, Mode.TURN, self.cancel, self.progress), math.inf, self.clock):
+            self.taken = True
+            try:
+                yield
+            finally:
+                self.taken = False
+
+
+@contextlib.contextmanager
+def _hold(request: _Request, wait_seconds: float, clock: Clock) -> Iterator[FleetLock]:
+    held = FleetLock(clock, shared=request.mode is Mode.READ)
+    end = clock.monotonic() + wait_seconds
     refused: list[Locked] = []
 
     def attempt() -> bool:
-        nonlocal shown
-        refused[:] = _take(held, writers, run, cancel, progress, changes=changes)
+        refused[:] = _take(held, request, until=max(end, clock.monotonic() + READERS_SECONDS))
         if not refused:
             return True
-        held.release(progress)
-        if wait_seconds and str(refused[0]) != shown:
-            shown = str(refused[0])
-            progress("", f"waiting for the lock: {refused[0].message}")
+        held.release(request.progress)
+        if wait_seconds and request.mode is not Mode.TURN:
+            request.show_wait(f"waiting for the lock: {refused[0].message}")
         # Two runs that wait for each other's hosts must not try in step.
         clock.pause(uniform(0.05, 0.3))  # noqa: S311
         return False
@@ -175,7 +233,7 @@ def hold(
                 raise refused[0] from None
             yield held
         finally:
-            held.release(progress)
+            held.release(request.progress)
 
 
 @contextlib.contextmanager
@@ -196,30 +254,26 @@ def _beating(held: FleetLock) -> Iterator[None]:
         thread.join()
 
 
-def _take(
-    held: FleetLock,
-    writers: Mapping[str, Writer],
-    run: Run,
-    cancel: Cancel,
-    progress: Progress,
-    *,
-    changes: bool,
-) -> list[Locked]:
-    """Take all locks, and return an error for each run that holds some of them.
+def _take(held: FleetLock, request: _Request, *, until: float) -> list[Locked]:
+    """Take all locks, and return an error for each run that holds some of them. ``until`` is the time up to
+    which hosts wait for readers, or for the turn.
 
     The first host is asked alone: of two runs on the same hosts, one gets it and the other stops there.
     """
+    writers, run = request.writers, request.run
     names = sorted(writers, key=lambda name: (writers[name].host.access.address, name))
     # The same time on all hosts, so that others see one run.
     since = utc_now().strftime("%Y-%m-%d %H:%M:%S UTC")
 
     def ask(name: str) -> Holder | None:
         who = json.dumps({"who": run.who, "since": since, "task": run.task, "run": run.id, "host": name})
-        return _ask(held, writers[name], who, cancel, progress, changes=changes)
+        # Whoever waited for a turn while it had one could deadlock with a run that has another first host.
+        waits = request.mode is not Mode.TURN or name == names[0]
+        return _ask(held, request, name, who, until=until if waits else -math.inf)
 
     def ask_all(group: Iterable[str]) -> dict[str, Holder]:
         """The hosts of a group that are locked, and by whom."""
-        answers = each(group, ask, cancel=cancel).all()
+        answers = each(group, ask, cancel=request.cancel).all()
         return {name: holder for name, holder in answers.items() if holder is not None}
 
     holders: dict[str, Holder] = {}
@@ -266,17 +320,17 @@ TASKS = {
     "restart": ("finish the restart", ROLLBACK_SECONDS),
 }
 """What the host has to do after some of its news, and how long that may take; else `ANSWER`."""
+WAITS_FOR = {Mode.CHANGE: "a read-only run to end", Mode.TURN: "another run's measurement"}
 
 
-def _ask(
-    held: FleetLock, writer: Writer, who: str, cancel: Cancel, progress: Progress, *, changes: bool
-) -> Holder | None:
+def _ask(held: FleetLock, request: _Request, name: str, who: str, *, until: float) -> Holder | None:
     """Ask one host for its lock. Returns None if this run has it now, else who holds it."""
-    mode = "change" if changes else "look"
+    mode, progress, cancel = request.mode, request.progress, request.cancel
+    path, roll_back = (f"{PATH}.turn", ()) if mode is Mode.TURN else (PATH, ROLL_BACK)
+    arguments = (path, who, str(HEARTBEAT_TIMEOUT_SECONDS), mode.value, request.run.id, *roll_back)
     program = script("came-from.sh") + script("hold-lock.sh")
-    stream = writer.start(change_script(program, PATH, who, str(HEARTBEAT_TIMEOUT_SECONDS), mode, *ROLL_BACK))
+    stream = request.writers[name].start(change_script(program, *arguments))
     stream.settimeout(1)
-    name = writer.host.name
     line, received = "", b""
     try:
         while True:
@@ -289,9 +343,18 @@ def _ask(
                 received += piece
             first, _, received = received.partition(b"\n")
             line = first.decode(errors="replace")
-            if line not in NEWS:
+            word, _, rest = line.strip().partition(" ")
+            if line in NEWS:
+                progress(name, NEWS[line])
+            elif word == "wait" and mode in WAITS_FOR:
+                # The record is empty for a moment between two holders.
+                if rest:
+                    request.show_wait(f"waiting for {WAITS_FOR[mode]}: {_parse_holder(rest).words}")
+                if held.clock.monotonic() >= until:
+                    break
+                stream.sendall(b"b")
+            else:
                 break
-            progress(name, NEWS[line])
     except BaseException as e:
         stream.close()
         if isinstance(e, OSError):
@@ -301,12 +364,11 @@ def _ask(
                 hint="log in with `ssh`: does it hang, or is its disk full? Then run the same command again",
             ) from e
         raise
-    word, _, rest = line.strip().partition(" ")
     if word == "held":
         held.add(name, stream)
         return None
     stream.close()
-    if word == "busy":
+    if word in ("busy", "wait"):
         return _parse_holder(rest)
     raise OverweaveError(
         f"the host can't be locked: `flock` on {PATH} failed",

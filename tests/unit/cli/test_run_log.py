@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import stat
 import threading
 
 import pytest
+from invoke.exceptions import Exit
 
-from overweave.cli.run_log import KEPT, OUTPUT_LIMIT, RunLog, folder
-from overweave.core.protocols import Record
+from overweave.cli.run_log import KEPT, OUTPUT_LIMIT, SIZE_LIMIT, Kind, RunLog, folder, logged
+from overweave.core.errors import OverweaveError, UsageError
+from overweave.core.protocols import STEP_DONE, Record
 
 
 @pytest.fixture
@@ -86,17 +89,107 @@ def test_long_output_is_cut_and_counted(place):
     assert log.path.stat().st_size < OUTPUT_LIMIT + 1000
 
 
-def test_the_newest_files_stay_and_files_of_others_too(place):
-    place.mkdir(parents=True)
-    others = ["notes.txt", "z.log", ".hidden"]
-    for name in [*others, *(f"20200101T0000{n:02}.000Z-status-{n}.log" for n in range(KEPT + 9))]:
-        (place / name).touch()
+def test_a_log_that_grows_too_large_keeps_its_beginning_and_its_end(place):
     log = open_log()
-    found = sorted(path.name for path in place.iterdir())
-    assert len(found) == KEPT + len(others)
-    assert set(others) | {log.path.name} <= set(found)
-    assert f"20200101T0000{9:02}.000Z-status-9.log" not in found
-    assert f"20200101T0000{10:02}.000Z-status-10.log" in found
+    count = SIZE_LIMIT // OUTPUT_LIMIT + 5
+    for number in range(count):
+        log(Record("h", f"$ x {number}", 0, "exit code 0", "y" * OUTPUT_LIMIT))
+    assert log.path.stat().st_size < SIZE_LIMIT
+    lines = [line for line in body(log) if not line.startswith("  ")]
+    assert (lines[0], lines[-1]) == ("h  $ x 0", f"h  $ x {count - 1}")
+    assert [line for line in lines if not line.startswith("h  $ x ")] == [
+        "… the middle of this log was removed, because it grew too large"
+    ]
+    log.path.unlink()
+
+
+def run(task, *, may_change=False, step=False, error=None):
+    """The log of a whole run."""
+    with contextlib.suppress(OverweaveError, Exit), logged(task, refuse, may_change=may_change) as log:
+        if step:
+            log(Record("h", "create network", 0.1, STEP_DONE))
+        if error:
+            raise error
+    return log.path
+
+
+@pytest.mark.parametrize(
+    ("how", "kind"),
+    [
+        ({}, Kind.ROUTINE),
+        ({"may_change": True}, Kind.ROUTINE),
+        ({"step": True}, Kind.ROUTINE),
+        ({"error": UsageError("no")}, Kind.ROUTINE),
+        ({"error": Exit(code=0)}, Kind.ROUTINE),
+        ({"error": Exit(code=1)}, Kind.FAILED),
+        ({"may_change": True, "error": OverweaveError("no")}, Kind.FAILED),
+        ({"may_change": True, "step": True}, Kind.CHANGED),
+        ({"may_change": True, "step": True, "error": OverweaveError("no")}, Kind.CHANGED),
+    ],
+)
+def test_the_name_says_what_the_run_did(place, how, kind):
+    path = run("task", **how)
+    assert list(place.iterdir()) == [path]
+    assert path.name.endswith(f"-task-{os.getpid()}{kind}")
+
+
+def test_a_failure_names_the_log_where_it_stays(place):
+    error = OverweaveError("no")
+    path = run("check", error=error)
+    assert error.__notes__ == [f"log: {path}"]
+    assert "ended by OverweaveError: no" in path.read_text()
+
+
+def test_a_change_that_is_killed_is_kept_as_a_change(place):
+    log = RunLog("repair", "head", refuse, may_change=True)
+    log(Record("h", "create network", 0.1, STEP_DONE))
+    log.note("", "later")
+    assert [path.name.endswith(Kind.CHANGED) for path in place.iterdir()] == [True]
+    assert body(log)[-1] == "-  # later"
+
+
+def earlier(place, count, kind, task="status"):
+    """Logs from long ago, the oldest first."""
+    place.mkdir(parents=True, exist_ok=True)
+    paths = [place / f"20200101T000000.{n:03}Z-{task}-{n}{kind}" for n in range(count)]
+    for path in paths:
+        path.touch()
+    return paths
+
+
+def test_a_night_of_checks_pushes_out_only_its_own_kind(place):
+    kept = earlier(place, 50, Kind.OPEN)
+    for name in ("notes.txt", "z.log", ".hidden"):
+        kept.append(place / name)
+        kept[-1].touch()
+    kept += [
+        open_log("watch").path,
+        run("deploy-overlay", may_change=True, step=True),
+        run("doctor", error=Exit(code=1)),
+        run("check", error=Exit(code=1)),
+    ]
+    earlier(place, 300, Kind.REPEATED, "check")
+    earlier(place, 300, Kind.ROUTINE, "check")
+    latest = [run("check", error=Exit(code=1)), run("check")]
+    assert latest[0].name.endswith(Kind.REPEATED)
+    found = set(place.iterdir())
+    assert found >= {*kept, *latest}
+    assert len(found) == len(kept) + KEPT[Kind.REPEATED][0] + KEPT[Kind.ROUTINE][0]
+
+
+def test_a_failure_long_after_the_last_is_no_repetition_and_the_oldest_goes(place):
+    oldest, *others = earlier(place, KEPT[Kind.FAILED][0], Kind.FAILED, "check")
+    path = run("check", error=Exit(code=1))
+    assert set(place.iterdir()) == {*others, path}
+    assert not oldest.exists()
+
+
+def test_large_logs_go_sooner(place):
+    paths = earlier(place, 5, Kind.ROUTINE)
+    for path in paths:
+        os.truncate(path, KEPT[Kind.ROUTINE][1] // 3)
+    path = run("check")
+    assert set(place.iterdir()) == {*paths[-2:], path}
 
 
 def test_a_folder_that_can_not_be_made_is_one_warning(place):

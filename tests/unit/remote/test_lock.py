@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import re
+import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from copy import copy
 from itertools import count
+from pathlib import Path
 
 import pytest
 from tests.contract.fakes import FakeClock, FakeHost
@@ -19,7 +22,16 @@ from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
 from overweave.remote import undo
 from overweave.remote.audit import Run
-from overweave.remote.lock import NEWS, PATH, ROLLBACK_SECONDS, Locked, do_restarting, hold
+from overweave.remote.lock import (
+    NEWS,
+    PATH,
+    READERS_SECONDS,
+    ROLLBACK_SECONDS,
+    Locked,
+    Turns,
+    do_restarting,
+    hold,
+)
 from overweave.remote.ssh.silence import SILENCE_SECONDS
 
 
@@ -37,7 +49,7 @@ class Fleet:
 
     def hold(self, names="abc", *, who="kim@desk", task="deploy-overlay", wait=0.0, clock=None, changes=True):
         return hold(
-            {name: self.hosts[name] for name in names},
+            self.only(names),
             Run(next(self.runs), who, "", "0.1.0", task),
             wait_seconds=wait,
             clock=clock or self.clock,
@@ -45,6 +57,16 @@ class Fleet:
             progress=lambda host, what: self.said.append(what),
             changes=changes,
         )
+
+    def read(self, names="abc", *, task="check", **more):
+        return self.hold(names, task=task, changes=False, **more)
+
+    def turns(self, task="preflight"):
+        run = Run(next(self.runs), "kim@desk", "", "0.1.0", task)
+        return Turns(run, self.clock, self.cancel, lambda host, what: self.said.append(what))
+
+    def only(self, names):
+        return {name: self.hosts[name] for name in names}
 
     def name_again(self, name, *others):
         """Give a machine more names, each with an address of its own."""
@@ -63,6 +85,20 @@ class Fleet:
 @pytest.fixture
 def fleet(tmp_path):
     return Fleet(tmp_path)
+
+
+def start_program(host, mode, *, patience=20):
+    program = script("came-from.sh") + script("hold-lock.sh")
+    return host.start(change_script(program, PATH, "{}", str(patience), mode, "id", *undo.ROLL_BACK))
+
+
+def refusal(holding):
+    """Why the locks are not given, up to the holder's task; "" if they are."""
+    try:
+        with holding:
+            return ""
+    except Locked as e:
+        return e.message.partition(" by kim")[0]
 
 
 def test_it_is_free_again_after_a_run(fleet):
@@ -95,14 +131,15 @@ def test_the_other_is_named(fleet):
     ("names", "twins"),
     [(("a", "nfs"), "a and nfs"), (("b", "c", "nfs", "a"), "nfs and a"), (("db", "b", "nfs"), "db and nfs")],
 )
-def test_one_machine_under_two_names_is_refused_at_once(fleet, names, twins):
+@pytest.mark.parametrize("changes", [True, False])
+def test_one_machine_under_two_names_is_refused_at_once(fleet, names, twins, changes):
     """Asked at the same time, the second name may still find the note of an earlier run."""
     fleet.name_again("a", "nfs", "db")
     with fleet.hold("a"):
         stale = fleet.hosts["a"].path(f"{PATH}.by").read_text()
     fleet.hosts["a"].path(f"{PATH}.by").write_text(stale)
     clock = FakeClock()
-    with pytest.raises(Refused) as caught, fleet.hold(names, wait=100, clock=clock):
+    with pytest.raises(Refused) as caught, fleet.hold(names, wait=100, clock=clock, changes=changes):
         pass
     assert str(caught.value) == f"{twins} are one machine\n  -> leave one of them out"
     assert clock.pauses == [], "waiting would not help"
@@ -234,10 +271,7 @@ def test_what_a_run_that_goes_on_has_noted_stays(fleet):
 def test_a_host_misses_its_run(fleet):
     """A machine that lost its power closes no connection."""
     host = fleet.hosts["a"]
-    hold_lock = change_script(
-        script("came-from.sh") + script("hold-lock.sh"), PATH, "{}", "1", "change", *undo.ROLL_BACK
-    )
-    stream = host.start(hold_lock)
+    stream = start_program(host, "change", patience=1)
     try:
         assert stream.recv(100) == b"held\n"
         notes = noted(fleet, "a")
@@ -373,3 +407,130 @@ def test_a_host_that_does_not_release_its_lock_is_named_and_given_up(fleet):
         before = clock.now
     assert clock.now - before == SILENCE_SECONDS
     assert fleet.said == ["waiting for the host to release its lock"]
+
+
+def test_readers_that_come_at_once_all_get_in_and_leave_nothing(fleet):
+    inside = threading.Barrier(6)
+    with fleet.hold():
+        do_restarting(fleet.hosts["a"], change_script("true"))
+
+    def read(_):
+        with fleet.read() as held:
+            inside.wait(60)
+            return held.shared
+
+    with ThreadPoolExecutor(inside.parties) as pool:
+        assert all(pool.map(read, range(inside.parties)))
+    assert fleet.said == []
+    assert not list(fleet.hosts["b"].path(PATH).parent.glob("lock.reader.*"))
+    assert fleet.is_free("a")
+
+
+def test_a_reader_is_refused_during_a_change(fleet):
+    with fleet.hold("b"):
+        assert refusal(fleet.read()) == "b in use: deploy-overlay"
+    assert fleet.said == []
+
+
+def test_a_change_waits_for_readers_and_nobody_overtakes_it(fleet):
+    with ThreadPoolExecutor(1) as pool:
+        with fleet.read("bc"):
+            change = pool.submit(refusal, fleet.hold())
+            wait_for(lambda: fleet.said, 30, "the change's first words")
+            assert refusal(fleet.read("c")) == "c in use: deploy-overlay"
+            assert refusal(fleet.hold("b", task="repair")) == "b in use: deploy-overlay"
+            assert not change.done()
+        assert change.result() == ""
+    (said,) = fleet.said
+    assert said.startswith("waiting for a read-only run to end: check by kim@desk from ")
+    assert refusal(fleet.read()) == ""
+
+
+def test_a_change_gives_up_on_a_reader_that_stays_and_names_it(fleet):
+    class Hurried(FakeClock):
+        def monotonic(self):
+            return self.now + READERS_SECONDS * len(fleet.said)
+
+    with fleet.read("a", task="bench-overlay"):
+        assert refusal(fleet.read("a")) == ""
+        assert refusal(fleet.hold("a", clock=Hurried())) == "a in use: bench-overlay"
+        wait_for(lambda: not refusal(fleet.read("a")), 10, "a way in for readers")
+
+
+@pytest.mark.parametrize("closes", [True, False], ids=["killed", "lost its power"])
+def test_a_change_that_dies_while_it_waits_keeps_no_reader_out(fleet, closes):
+    with fleet.read("a"), closing(start_program(fleet.hosts["a"], "change", patience=1)) as stream:
+        assert stream.recv(5) == b"wait "
+        if closes:
+            stream.close()
+        wait_for(lambda: not refusal(fleet.read("a")), 10, "a way in for readers")
+
+
+RELEASED = (Path(__file__).parents[2] / "released/hold-lock.sh").read_text()
+
+
+def released_version(host, mode):
+    who = '{"who": "kim@desk", "since": "noon", "task": "doctor"}'
+    program = script("came-from.sh") + RELEASED
+    return closing(host.start(change_script(program, PATH, who, "20", mode, *undo.ROLL_BACK)))
+
+
+@pytest.mark.parametrize("changes", [True, False])
+@pytest.mark.parametrize("mode", ["change", "look"])
+def test_a_released_version_excludes_and_is_excluded(fleet, changes, mode):
+    host = fleet.hosts["a"]
+    with fleet.hold("a", task="ours", changes=changes):
+        refusal(fleet.read("a"))
+        with released_version(host, mode) as stream:
+            assert re.match(rb'busy .*"task": "ours"', stream.recv(4096))
+    with released_version(host, mode) as stream:
+        assert stream.recv(100) == b"held\n"
+        assert refusal(fleet.hold("a", changes=changes)) == "a in use: doctor"
+
+
+def test_a_turn_is_waited_for_and_ends_with_its_block(fleet):
+    first = fleet.turns()
+
+    def follow():
+        with fleet.turns().take(fleet.only("abc")):
+            return first.taken
+
+    with ThreadPoolExecutor(1) as pool:
+        with first.take(fleet.only("bc")):
+            with first.take(fleet.only("b")):
+                following = pool.submit(follow)
+            wait_for(lambda: fleet.said, 30, "the other's first words")
+            assert not following.done()
+            assert fleet.is_free("b"), "a turn is not the lock"
+        assert following.result() is False
+    (said,) = fleet.said
+    assert said.startswith("waiting for another run's measurement: preflight by kim@desk from ")
+
+
+def test_turns_never_overlap_whatever_the_order_of_the_hosts(fleet):
+    """Other addresses of the same machines turn the order round."""
+    fleet.name_again("b", "b2")
+    fleet.name_again("a", "-", "a2")
+    inside = threading.Lock()
+
+    def measure(names):
+        with fleet.turns().take(fleet.only(names)), ExitStack() as stack:
+            assert inside.acquire(blocking=False)
+            stack.callback(inside.release)
+            fleet.hosts["a"].do(change_script("true"))
+
+    with ThreadPoolExecutor(4) as pool:
+        runs = [pool.submit(measure, names) for names in (("a", "b"), ("b2", "a2")) * 2]
+        try:
+            assert [run.result(60) for run in runs] == [None] * 4
+        finally:
+            fleet.cancel.set()
+
+
+def test_a_turn_on_one_machine_under_two_names_is_refused(fleet):
+    fleet.name_again("a", "nfs")
+    with (
+        pytest.raises(Refused, match="a and nfs are one machine"),
+        fleet.turns().take(fleet.only(["a", "nfs"])),
+    ):
+        pass

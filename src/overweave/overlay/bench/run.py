@@ -37,15 +37,16 @@ class Bench:
 
     def measure(self, tried: Collection[str] = ()) -> Benchmark:
         session = self._session
-        result = measure(
-            session.hosts,
-            self._ends,
-            session.fleet.network.name,
-            self._wanted,
-            clock=session.clock,
-            cancel=session.cancel,
-            progress=session.progress,
-        )
+        with session.turn():
+            result = measure(
+                session.hosts,
+                self._ends,
+                session.fleet.network.name,
+                self._wanted,
+                clock=session.clock,
+                cancel=session.cancel,
+                progress=session.progress,
+            )
         return replace(result, advice=advice(result, self.links(), tried))
 
     def tune(self, kind: str, steps: Sequence[TuneLink]) -> Trial:

@@ -63,14 +63,15 @@ def _prove_overlay(session: Session, place: Place, choice: Choice) -> pairs.Obse
     for number in range(1, choice.repeat + 1):
         if choice.repeat > 1:
             session.progress("", f"proof {number} of {choice.repeat}")
-        run = pairs.prove(
-            {name: host for name, host in session.hosts.items() if name not in place.closed},
-            place,
-            choice,
-            clock=session.clock,
-            cancel=session.cancel,
-            progress=session.progress,
-        )
+        with session.turn():
+            run = pairs.prove(
+                {name: host for name, host in session.hosts.items() if name not in place.closed},
+                place,
+                choice,
+                clock=session.clock,
+                cancel=session.cancel,
+                progress=session.progress,
+            )
         runs.append(run)
     # A red run is explained by what was seen in it.
     context = next((run for run in runs if run.matrix.failed), runs[-1]).context

@@ -53,25 +53,26 @@ def created(
     Raises `EngineError` if the manager refuses.
     """
     engine = session.hosts[manager].engine
-    for service in engine.services():
-        if PROBE_LABEL in ((service.get("Spec") or {}).get("Labels") or {}):
-            engine.remove_service(text(service.get("ID")))
-    ids: list[str] = []
-    # Removed in every case, also after Ctrl-C.
-    try:
-        for spec in bodies:
-            ids.append(engine.create_service(spec))
-        yield ids
-    finally:
-        with session.cancel.lifted():
-            for id_ in ids:
-                engine.remove_service(id_)
-            # The nodes stop their replicas one by one. Until then a teardown can't remove the image.
-            each(
-                session.hosts,
-                lambda name: _await_end(session.hosts[name].engine, run, session.clock),
-                cancel=session.cancel,
-            )
+    with session.turn():
+        for service in engine.services():
+            if PROBE_LABEL in ((service.get("Spec") or {}).get("Labels") or {}):
+                engine.remove_service(text(service.get("ID")))
+        ids: list[str] = []
+        # Removed in every case, also after Ctrl-C.
+        try:
+            for spec in bodies:
+                ids.append(engine.create_service(spec))
+            yield ids
+        finally:
+            with session.cancel.lifted():
+                for id_ in ids:
+                    engine.remove_service(id_)
+                # The nodes stop their replicas one by one. Until then a teardown can't remove the image.
+                each(
+                    session.hosts,
+                    lambda name: _await_end(session.hosts[name].engine, run, session.clock),
+                    cancel=session.cancel,
+                )
 
 
 def _await_end(engine: Engine, run: str, clock: Clock) -> None:

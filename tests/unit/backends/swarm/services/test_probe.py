@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -27,6 +28,7 @@ def running(engine):
         fleet=Fleet(()),
         clock=FakeClock(),
         cancel=Cancel(),
+        turn=nullcontext,
         progress=lambda host, what: None,
     )
     return services.running(session, "a", {engine.node: "a"}, "abc", mesh=True, besides=())
