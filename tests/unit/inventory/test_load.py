@@ -12,9 +12,23 @@ import yaml
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from overweave.agent.records import Accept
 from overweave.core.declared_networks import Joining, Subnet, WantedNetwork
 from overweave.core.errors import InventoryError, UsageError
-from overweave.core.model import Access, Archive, Fleet, Host, Images, Network, Schedule, Store, Swarm, Tunnel
+from overweave.core.model import (
+    Access,
+    Archive,
+    Check,
+    Fleet,
+    Host,
+    Images,
+    Monitor,
+    Network,
+    Schedule,
+    Store,
+    Swarm,
+    Tunnel,
+)
 from overweave.inventory.hosts_option import choose_hosts, parse_host
 from overweave.inventory.load import load_fleet, parse_fleet
 from overweave.inventory.yaml_text import Lines, lines_of
@@ -42,6 +56,8 @@ def test_the_example_inventory_says_what_its_comments_say():
             ),
         ),
         tunnel=Tunnel(51820, IPv4Network("10.213.0.0/24")),
+        monitor=Monitor(textfile="/var/lib/prometheus/node-exporter", decided=True),
+        check=Check(accept=(Accept("egress.fleet", ("web1",), ("batch-*",), "they get no egress"),)),
         network=Network("overweave", IPv4Network("10.211.0.0/16"), 1500, {}),
         store=Store("consul", "hashicorp/consul:1.15.4", 8500, {"log_level": "warn"}, 3, decided=True),
         images=Images("busybox:1.36", {}),
