@@ -135,7 +135,7 @@ def test_monitors_are_installed_kept_repaired_told_of_hosts_and_removed(deployed
     assert bed.do("host1", f"systemctl is-active {NAME}; systemctl is-enabled {NAME}") == "active\nenabled\n"
 
     bed.mend()
-    assert [line for line in differences(before, bed.state()) if "monitor" in line] == []
+    assert differences(before, bed.state()) == []
 
 
 @long
@@ -170,6 +170,7 @@ def test_through_a_tunnel_a_reboot_a_new_address_a_dead_host_and_the_teardown(tm
         bed.deploy("--encrypt").ok()
         assert set(ring(bed, "host1").values()).isdisjoint(outside.values())
         await_healthy(bed)
+        assert alarms(bed) == quiet
         bed.do("host2", "iptables -I INPUT -p tcp --dport 9790 -j DROP")
         dropped = findings(bed.fab("doctor", "--json", "-"))["firewall.input", "host2"]
         bed.do("host2", dropped["fix"])
