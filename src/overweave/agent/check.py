@@ -4,14 +4,17 @@
 
 from __future__ import annotations
 
+import contextlib
+import socket
 import sys
 from typing import Any
 
 from .hops import Capture
+from .namespaces import HOST, inside
 from .protocol import report
 from .records import Hop, Listing, Result, Settings, encode, parse
 from .rounds import Rounds
-from .sender import Probe, send
+from .sender import Probe, arrivals, send, watcher
 from .survey import EngineError, Survey, Surveyor
 
 
@@ -36,8 +39,33 @@ class Requests:
     def capture(self, run: int, paths: list[str]) -> None:
         self._capture = Capture(run, paths)
 
-    def resend(self, probes: list[dict[str, Any]]) -> None:
-        send((Probe(**probe)._replace(watch=()) for probe in probes), 0.6)
+    def resend(self, probes: list[dict[str, Any]]) -> list[str]:
+        """The kind of each answer."""
+        sent = [Probe(**probe)._replace(watch=()) for probe in probes]
+        answers = send(sent, 0.6)
+        return [answers[probe].kind for probe in sent]
+
+    def expect(self, run: int) -> None:
+        """Watch for SYNs to the published ports. The number of each is its port."""
+        self._run, self._watchers = run, {}
+        for path in (HOST, *(one.endpoints[0].namespace for one in self._survey.containers if one.published)):
+            with contextlib.suppress(OSError), inside(path):
+                self._watchers[path] = watcher(socket.AF_INET, run)
+
+    def missed(self) -> list[int]:
+        """The published ports whose SYN has reached neither their container nor docker-proxy."""
+        seen = {}
+        for path, sock in self._watchers.items():
+            with sock:
+                sock.setblocking(False)
+                seen[path] = arrivals(sock, self._run)
+        return [
+            published.port
+            for one in self._survey.containers
+            for published in one.published
+            if published.port not in seen.get(one.endpoints[0].namespace, (published.port,))
+            and seen.get(HOST, {}).get(published.port) != published.port
+        ]
 
     def hops(self) -> list[Hop]:
         return self._capture.last_hops()

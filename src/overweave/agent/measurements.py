@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import functools
 import ipaddress
+from itertools import takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
 from .dns import RESOLVER
 from .namespaces import HOST
 from .records import (
+    EGRESS_SIZE,
     LOCAL_PORT,
     LOOKUP,
     NO_TARGET,
@@ -23,6 +25,7 @@ from .records import (
     TO_TARGET,
     Endpoint,
     Host,
+    Published,
     Target,
     is_ip,
 )
@@ -37,6 +40,8 @@ if TYPE_CHECKING:
 DISCARD = 9
 """The port for a container that listens at none. Its kernel answers with a reset."""
 EGRESS_HOSTS = 2
+ASK_THE_NEXT = ("connection refused", "REFUSED", "SERVFAIL")
+"""After these, the C library asks its next name server at once. After silence, it waits for seconds."""
 
 
 class Outcome(NamedTuple):
@@ -83,20 +88,33 @@ def reach(source: Endpoint, target: Endpoint) -> Measurement:
         return Outcome(REACH, _failure(small[0], answers[len(large)]), small[0])
     if passed[0].full:
         return Outcome(REACH)
-    problem = f"packets of {first.size} bytes are lost, and small ones arrive"
-    return Outcome(SIZE, problem, passed[0]._replace(full=True))
+    return Outcome(SIZE, _too_large(first), passed[0]._replace(full=True))
 
 
-def resolve(source: Endpoint, resolver: str, target: Endpoint) -> Measurement:
-    if _is_public(resolver):
-        return Outcome(LOOKUP, f"its resolv.conf names {resolver}, which knows no containers")
-    (answer,) = yield [Probe(source.namespace, resolver, RESOLVER[1], target.name)]
+def resolve(source: Endpoint, resolvers: Sequence[str], target: Endpoint, stale: str = "") -> Measurement:
+    """``stale`` is a wrong address of the target in the source's /etc/hosts, which comes before DNS."""
+    if stale:
+        return Outcome(LOOKUP, f"its /etc/hosts gives {stale} for {target.container}, not {target.address}")
+    if _is_public(resolvers[0]):
+        return Outcome(LOOKUP, f"its resolv.conf names {resolvers[0]}, which knows no containers")
+    private = list(takewhile(lambda resolver: not _is_public(resolver), resolvers))
+    resolver, answer = yield from _look_up(source.namespace, private, target.name)
     # Containers on many hosts may share a name, and a datagram has room for only 30 addresses.
     if target.address in answer.addresses or (answer.truncated and answer.addresses):
         return Outcome(LOOKUP)
     if answer.addresses:
         return Outcome(LOOKUP, f"{target.name} resolves to {answer.addresses[0]}, not to {target.address}")
     return Outcome(LOOKUP, _unresolved(target.name, resolver, answer))
+
+
+def _look_up(
+    namespace: str, resolvers: Sequence[str], name: str
+) -> Generator[Sequence[Probe], Sequence[Answer], tuple[str, Answer]]:
+    for resolver in resolvers:
+        (answer,) = yield [Probe(namespace, resolver, RESOLVER[1], name)]
+        if answer.error not in ASK_THE_NEXT:
+            break
+    return resolver, answer
 
 
 def reach_fleet(namespace: str, hosts: Sequence[Host]) -> Measurement:
@@ -112,17 +130,30 @@ def reach_fleet(namespace: str, hosts: Sequence[Host]) -> Measurement:
         answers = yield [probe for _, probe in choice]
         for (host, probe), expected in zip(choice, answers):
             if expected.kind:
-                probe = probe._replace(namespace=namespace)
-                (answer,) = yield [probe]
-                problem = f"{_failure(probe, answer)}, which its host reaches"
-                return Outcome(TO_FLEET, "" if answer.kind == expected.kind else problem, probe, host.name)
+                outcome = yield from _like_its_host(namespace, probe, expected.kind)
+                return outcome._replace(host=host.name)
     return Outcome(NO_TARGET, f"its host itself gets no answer from {' or '.join(h.name for h in near)}")
 
 
-def reach_target(namespace: str, resolver: str, target: Target) -> Measurement:
+def _like_its_host(namespace: str, of_host: Probe, expected: str) -> Measurement:
+    small = of_host._replace(namespace=namespace)
+    large = small._replace(full=bool(small.port))
+    (answer,) = yield [large]
+    if answer.kind == expected:
+        return Outcome(TO_FLEET)
+    # If a router has reported a smaller MTU meanwhile, the second large probe has that size.
+    answer, again, reference = yield [small, large, large._replace(namespace=HOST)]
+    if answer.kind != expected:
+        return Outcome(TO_FLEET, f"{_failure(small, answer)}, which its host reaches", small)
+    if again.kind != expected and reference.kind == expected:
+        return Outcome(EGRESS_SIZE, _too_large(again), large)
+    return Outcome(TO_FLEET)
+
+
+def reach_target(namespace: str, resolvers: Sequence[str], target: Target) -> Measurement:
     addresses = [target.host]
     if not is_ip(target.host):
-        (answer,) = yield [Probe(namespace, resolver, RESOLVER[1], target.host)]
+        resolver, answer = yield from _look_up(namespace, resolvers, target.host)
         if not (addresses := answer.addresses[:3]):
             return Outcome(TO_TARGET, _unresolved(target.host, resolver, answer))
     probes = [Probe(namespace, address, target.port) for address in addresses]
@@ -134,18 +165,23 @@ def reach_target(namespace: str, resolver: str, target: Target) -> Measurement:
     return Outcome(TO_TARGET, f"{_failure(probes[0], answers[0])}, {host}", probes[0])
 
 
-def local_port(address: str, port: int, namespace: str, proxied: Callable[[], Target | None]) -> Measurement:
+def local_port(
+    address: str, published: Published, namespace: str, proxied: Callable[[], Target | None]
+) -> Measurement:
     """The SYN must arrive in the container. If the host's own stack answers it, docker-proxy must have the
     port, and the address that it is ``proxied`` to must lead to the container."""
+    port = published.port
     probe = Probe(HOST, address, port, watch=(namespace, HOST))
     (answer,) = yield [probe]
-    if answer.kind == OPEN and answer.arrived == {HOST}:
+    if answer.kind == OPEN and set(answer.arrived) == {HOST}:
         if (target := proxied()) is None:
             return Outcome(LOCAL_PORT, f"{_at(probe)} leads to a program of the host", probe)
         probe = Probe(HOST, *target, watch=(namespace,))
         (answer,) = yield [probe]
-    if answer.kind and namespace in answer.arrived:
-        return Outcome(LOCAL_PORT)
+    if answer.kind and (inner := answer.arrived.get(namespace)):
+        wrong = answer.kind == CLOSED and inner != published.inner_port
+        problem = f"{_at(probe)} leads to port {inner} of the container, not to {published.inner_port}"
+        return Outcome(LOCAL_PORT, problem if wrong else "", probe)
     if answer.kind == OPEN:
         return Outcome(LOCAL_PORT, f"{_at(probe)} is answered by something other than the container", probe)
     via = "" if (probe.address, probe.port) == (address, port) else f", where docker-proxy sends port {port}"
@@ -175,6 +211,10 @@ def _failure(probe: Probe, answer: Answer) -> str:
     if answer.kind:
         return f"{'a reset' if answer.kind == CLOSED else 'a wrong answer'} from {_at(probe)}"
     return f"no answer from {_at(probe)}"
+
+
+def _too_large(answer: Answer) -> str:
+    return f"packets of {answer.size} bytes are lost, and small ones arrive"
 
 
 def _unresolved(name: str, resolver: str, answer: Answer) -> str:

@@ -21,6 +21,7 @@ KINDS = PEERS, NAMES, EGRESS, PORTS = "peers", "names", "egress", "ports"
 """What a user depends on. The name of each check begins with one of these."""
 REACH, SIZE, LOOKUP = "peers.reach", "peers.size", "names.lookup"
 TO_FLEET, TO_TARGET, NO_TARGET = "egress.fleet", "egress.target", "egress.unmeasured"
+EGRESS_SIZE = "egress.size"
 LOCAL_PORT, REMOTE_PORT = "ports.local", "ports.remote"
 NO_ENGINE, NO_PEER = "monitor.engine", "monitor.peer"
 STATES = PASSED, SUSPECT, FAILED, ACCEPTED = "passed", "suspect", "failed", "accepted"
@@ -67,7 +68,7 @@ class Result(NamedTuple):
     """One measurement, from a container or from a host itself (``source`` is "").
 
     ``target`` is a container, or what the inventory lists. ``problem`` is "" if it passed. ``address`` and
-    ``port`` are where the failing SYN went, if it was one.
+    ``port`` are where its SYN went, if that failed or was for a published port.
     """
 
     check: str = ""

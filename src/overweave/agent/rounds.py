@@ -32,8 +32,13 @@ if TYPE_CHECKING:
 
     from .measurements import Measurement
 
+    Pair = tuple[Endpoint, Endpoint]
+
 GRACE_SECONDS = 3.0
 """A failure counts if both containers are still listed so long after it, and it happens again."""
+ALL_PAIRS = 200
+"""A host with at most so many pairs probes them all. Each takes an entry of the neighbour table at both ends,
+and all namespaces of a host share 1024 of these by default."""
 LOOPBACK = {ANY: "127.0.0.1", "::": "::1"}
 
 
@@ -48,7 +53,7 @@ def identity(result: Result) -> tuple[str, str, str]:
     return result.kind, result.source_id, result.target_id
 
 
-def pair_up(sources: Sequence[Endpoint], targets: Sequence[Endpoint]) -> list[tuple[Endpoint, Endpoint]]:
+def pair_up(sources: Sequence[Endpoint], targets: Sequence[Endpoint]) -> list[Pair]:
     """The fewest pairs in which each source and each target occurs. An answer needs the FDB entries of both
     ends, so these pairs use all entries that two hosts have for each other."""
     count = max(len(sources), len(targets)) if sources and targets else 0
@@ -60,6 +65,22 @@ def by_network(endpoints: Iterable[Endpoint]) -> dict[str, list[Endpoint]]:
     for endpoint in endpoints:
         found.setdefault(endpoint.network_id, []).append(endpoint)
     return found
+
+
+def stale_entries(survey: Survey, endpoints: Iterable[Endpoint]) -> Iterator[tuple[Pair, str]]:
+    """The pairs whose source has an address for the target in its /etc/hosts that no container of that name
+    has, each with this address."""
+    named: dict[str, list[Endpoint]] = {}
+    for endpoint in endpoints:
+        named.setdefault(endpoint.container, []).append(endpoint)
+    for container in survey.containers:
+        for name, address in container.pinned:
+            targets = named.get(name, ())
+            if all(target.address != address for target in targets):
+                for source in container.endpoints:
+                    yield from (
+                        ((source, to), address) for to in targets if to.network_id == source.network_id
+                    )
 
 
 class Rounds:
@@ -80,7 +101,7 @@ class Rounds:
                 continue
             probe, host = outcome.probe, outcome.host or subject.target_host
             result = subject._replace(check=outcome.check, problem=outcome.problem, target_host=host)
-            if probe and outcome.problem:
+            if probe:
                 result = result._replace(address=probe.address, port=probe.port)
             results.append((result, young))
         before = self._failing_since
@@ -96,12 +117,15 @@ class Rounds:
 
     def _plan(self, survey: Survey, others: Mapping[str, Listing]) -> Iterator[_Planned]:
         own = survey.listing
-        resolvers = {e.id: container.resolver for container in survey.containers for e in container.endpoints}
+        resolvers = {e.id: one.resolvers for one in survey.containers for e in one.endpoints}
+        stale = dict(stale_entries(survey, [e for one in (own, *others.values()) for e in one.endpoints]))
         for kind in (PEERS, NAMES):
-            for source, to in self._pairs(kind, own, others.values()):
+            for source, to in self._pairs(kind, own, others.values(), stale if kind == NAMES else ()):
                 subject = _aimed(_subject(kind, source), to)._replace(network=source.network)
                 measurement = (
-                    reach(source, to) if kind == PEERS else resolve(source, resolvers[source.id], to)
+                    reach(source, to)
+                    if kind == PEERS
+                    else resolve(source, resolvers[source.id], to, stale.get((source, to), ""))
                 )
                 yield _Planned(subject, measurement, source.young or to.young)
         self._proxies.next_round(own.published)
@@ -110,16 +134,19 @@ class Rounds:
             yield from self._local_ports(container)
         yield from self._remote_ports(others)
 
-    def _pairs(self, kind: str, own: Listing, others: Iterable[Listing]) -> list[tuple[Endpoint, Endpoint]]:
+    def _pairs(self, kind: str, own: Listing, others: Iterable[Listing], more: Iterable[Pair]) -> list[Pair]:
         everywhere = [[e for e in one.endpoints if kind == PEERS or e.name] for one in (own, *others)]
         local, *remote = map(by_network, everywhere)
-        pairs = []
+        pairs = list(more)
         for network, sources in by_network(own.endpoints).items():
             found = [pair for host in remote for pair in pair_up(sources, host.get(network, ()))]
             if kind == PEERS or not found:
                 near = local.get(network, [])
                 found += pair_up(sources, near[1:] + near[:1])
             pairs += found
+        members = by_network(e for one in everywhere for e in one)
+        if kind == PEERS and sum(len(members[e.network_id]) - 1 for e in own.endpoints) <= ALL_PAIRS:
+            pairs += ((source, target) for source in own.endpoints for target in members[source.network_id])
         # When containers come and go, the others pair up differently. A pair that fails has to stay.
         mine, targets = {e.id: e for e in own.endpoints}, {e.id: e for one in everywhere for e in one}
         for failing, source, target in self._failing_since:
@@ -134,14 +161,14 @@ class Rounds:
             yield _Planned(subject, reach_fleet(own.namespace, self._outside), own.young)
         for target in self._settings.targets:
             named = subject._replace(target=str(target), target_id=str(target))
-            yield _Planned(named, reach_target(own.namespace, container.resolver, target), own.young)
+            yield _Planned(named, reach_target(own.namespace, container.resolvers, target), own.young)
 
     def _local_ports(self, container: Container) -> Iterator[_Planned]:
         namespace = container.endpoints[0].namespace
         for port in container.published:
             outer = [self._settings.own.address] if port.address == ANY else []
             for address in filter(None, (*outer, LOOPBACK.get(port.address, port.address))):
-                measurement = local_port(address, port.port, namespace, partial(self._proxies.target, port))
+                measurement = local_port(address, port, namespace, partial(self._proxies.target, port))
                 yield _Planned(self._to_port(port, address), measurement, port.young)
 
     def _remote_ports(self, others: Mapping[str, Listing]) -> Iterator[_Planned]:

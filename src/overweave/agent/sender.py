@@ -57,14 +57,14 @@ class Probe(NamedTuple):
 class Answer:
     """``kind`` is `OPEN`, `CLOSED`, `REPLY`, or "" for none. ``error`` says why the probe could not be sent,
     or why a reply has no ``addresses``. It left from the address ``source`` with ``size`` bytes, and
-    ``arrived`` in these of the watched namespaces."""
+    ``arrived`` in these of the watched namespaces, at these ports."""
 
     def __init__(self) -> None:
         self.kind = self.error = self.source = ""
         self.size = 0
         self.addresses: list[str] = []
         self.truncated = False
-        self.arrived: set[str] = set()
+        self.arrived: dict[str, int] = {}
 
 
 def send(probes: Iterable[Probe], seconds: float = SECONDS) -> dict[Probe, Answer]:
@@ -100,6 +100,17 @@ def route(address: str) -> tuple[str, int]:
         return sock.getsockname()[0], mtu
 
 
+def watcher(family: int, run: int) -> socket.socket:
+    """Gets the SYNs of a run that this namespace's firewall admits. Raises `OSError`."""
+    ours = load_payload(13, 1) + one_of(SYN) + load_payload(4) + mask(RUN_BITS) + one_of(run)
+    return raw_socket(family, TCP, ours)
+
+
+def arrivals(sock: socket.socket, run: int) -> dict[int, int]:
+    """For the number of each SYN that a `watcher` has got, the port at which it arrived."""
+    return {number_at(header, 4, 4) - run: number_at(header, 2, 2) for header in payloads(sock)}
+
+
 def _why(error: OSError) -> str:
     return (error.strerror or str(error)).lower()
 
@@ -127,18 +138,17 @@ class _Batch:
             except OSError as e:
                 for probe in probes.values():
                     self._fail(probe, f"no socket in its network namespace: {_why(e)}")
-        ours = load_payload(13, 1) + one_of(SYN) + load_payload(4) + mask(RUN_BITS) + one_of(self._run)
         for path, family in {(path, family_of(p.address)) for p in self._answers for path in p.watch}:
             with contextlib.suppress(OSError), inside(path):
-                self._watchers.append((path, self._keep(raw_socket(family, TCP, ours))))
+                self._watchers.append((path, self._keep(watcher(family, self._run))))
         for share in TRIES:
             self._loop.after(share * seconds, self._send)
         self._loop.after(seconds, self._loop.stop)
         self._loop.run()
-        for path, watcher in self._watchers:
-            for header in payloads(watcher):
-                if (number := number_at(header, 4, 4) - self._run) < len(self._numbered):
-                    self._answers[self._numbered[number]].arrived.add(path)
+        for path, sock in self._watchers:
+            for number, port in arrivals(sock, self._run).items():
+                if number < len(self._numbered):
+                    self._answers[self._numbered[number]].arrived[path] = port
 
     def _keep(self, sock: socket.socket) -> socket.socket:
         sock.setblocking(False)

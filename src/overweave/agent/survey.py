@@ -25,7 +25,9 @@ ENGINE_SECONDS = 4
 YOUNG_SECONDS = 15
 MOST_PORTS = 3
 """So many of a container's listening ports are probed."""
-RESOLV_CONF_BYTES = 1 << 16
+FILE_BYTES = 1 << 16
+MOST_RESOLVERS = 3
+"""The C library ignores further ones."""
 TASK_LABEL = "com.docker.swarm.task.id"
 GENERATED_NAME = re.compile(r"[a-z]+_[a-z]+\d?")
 OWN_KERNEL = re.compile(r"runsc|gvisor|kata")
@@ -39,13 +41,14 @@ class EngineError(Exception):
 
 
 class Container(NamedTuple):
-    """``resolver`` is the first name server of its resolv.conf. ``egress``: its host routes it to the
-    outside."""
+    """``egress``: its host routes it to the outside. ``resolvers`` are the name servers of its resolv.conf.
+    ``pinned`` are names with their addresses that somebody other than Docker has put into its /etc/hosts."""
 
     endpoints: tuple[Endpoint, ...]
     published: tuple[Published, ...]
-    resolver: str
     egress: bool
+    resolvers: tuple[str, ...] = ()
+    pinned: tuple[tuple[str, str], ...] = ()
 
 
 class Survey(NamedTuple):
@@ -78,6 +81,8 @@ class _Inspected(NamedTuple):
     pid: int
     started: float
     resolv_conf: str
+    hosts_file: str
+    declared: frozenset[str]
     exposed: frozenset[int]
     is_task: bool
     own_kernel: bool
@@ -183,11 +188,15 @@ class Surveyor:
         kinds, exposed = networks.values(), (settings["Ports"] or {}).items()
         egress = any(n.routed_by_host for n in kinds) and not any(n.bypasses_host for n in kinds)
         ports = {int(key[:-4]): bindings or () for key, bindings in exposed if key.endswith("/tcp")}
+        extra = (re.split("[:=]", entry)[0] for entry in raw["HostConfig"].get("ExtraHosts") or ())
         return _Inspected(
-            Container(endpoints, tuple(_published(endpoints[0], ports)), "", egress),
+            Container(endpoints, tuple(_published(endpoints[0], ports)), egress),
             raw["State"]["Pid"],
             datetime.fromisoformat(raw["State"]["StartedAt"][:19] + "+00:00").timestamp(),
             raw["ResolvConfPath"],
+            # For links, Docker writes entries with addresses of another network.
+            "" if raw["HostConfig"].get("Links") else raw["HostsPath"],
+            frozenset((raw["Config"]["Hostname"], "localhost", *extra)),
             frozenset(ports),
             TASK_LABEL in (raw["Config"]["Labels"] or ()),
             bool(OWN_KERNEL.search(raw["HostConfig"].get("Runtime") or "")),
@@ -247,19 +256,27 @@ def _current(one: _Inspected, unnamed: set[str]) -> Container:
     return one.container._replace(
         endpoints=tuple(map(current, one.container.endpoints)),
         published=tuple(port._replace(young=young) for port in one.container.published),
-        resolver=first_name_server(_read(one.resolv_conf)),
+        resolvers=name_servers(_read(one.resolv_conf, f"nameserver {RESOLVER[0]}")),
+        pinned=tuple(entry for entry in host_entries(_read(one.hosts_file)) if entry[0] not in one.declared),
     )
 
 
-def _read(path: str) -> bytes:
+def _read(path: str, default: str = "") -> bytes:
     """The container can write this file, and a user may have mounted anything in its place."""
     with contextlib.suppress(OSError), open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
         if stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-            return file.read(RESOLV_CONF_BYTES)
-    return f"nameserver {RESOLVER[0]}".encode()
+            return file.read(FILE_BYTES)
+    return default.encode()
 
 
-def first_name_server(resolv_conf: bytes) -> str:
+def name_servers(resolv_conf: bytes) -> tuple[str, ...]:
     """As the C library reads the file: without a valid line, it asks the container itself."""
     named = re.findall(rb"^nameserver[ \t]+([^\s#;]+)", resolv_conf, re.MULTILINE)
-    return next(filter(is_ip, (server.decode("ascii", "replace") for server in named)), "127.0.0.1")
+    valid = tuple(filter(is_ip, (server.decode("ascii", "replace") for server in named)))
+    return valid[:MOST_RESOLVERS] or ("127.0.0.1",)
+
+
+def host_entries(hosts_file: bytes) -> Iterator[tuple[str, str]]:
+    """Each name with its IPv4 address."""
+    for address, names in re.findall(r"(?m)^[ \t]*([\d.]+)[ \t]([^#\n]*)", hosts_file.decode("latin-1")):
+        yield from ((name, address) for name in names.split() if is_ip(address))

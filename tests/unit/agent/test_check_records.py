@@ -22,7 +22,7 @@ from overweave.agent.records import (
 )
 from overweave.agent.rounds import pair_up
 from overweave.agent.sender import MOST_IN_ONE, MOST_NAMESPACES, Probe, batches
-from overweave.agent.survey import dns_name, first_name_server
+from overweave.agent.survey import dns_name, host_entries, name_servers
 
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=5),
@@ -98,7 +98,7 @@ def test_the_name_that_is_resolved(name, network, knows, asked):
     [
         (
             b"# nameserver 1.1.1.1\nsearch x\nnameserver\t127.0.0.11 # ours\nnameserver 10.0.0.1\n",
-            "127.0.0.11",
+            "127.0.0.11 10.0.0.1",
         ),
         (b"nameserver \xff\nnameserver fd00::1", "fd00::1"),
         (b" nameserver 10.0.0.1\n", "127.0.0.1"),
@@ -106,12 +106,17 @@ def test_the_name_that_is_resolved(name, network, knows, asked):
     ],
 )
 def test_the_resolver_of_a_container(text, server):
-    assert first_name_server(text) == server
+    assert " ".join(name_servers(text)) == server
+
+
+def test_the_entries_of_a_hosts_file():
+    text = b"::1 six\n10.0.0.1\ta b # c\n#10.0.0.2 d\n1.2 e\n 10.0.0.3 \xff"
+    assert list(host_entries(text)) == [("a", "10.0.0.1"), ("b", "10.0.0.1"), ("\xff", "10.0.0.3")]
 
 
 def test_no_name_of_a_container_is_sent_to_a_public_resolver():
     with pytest.raises(StopIteration) as end:
-        next(resolve(WEB, "8.8.8.8", WEB))
+        next(resolve(WEB, ["8.8.8.8"], WEB))
     assert end.value.value.problem == "its resolv.conf names 8.8.8.8, which knows no containers"
     assert run([]) == []
 

@@ -19,6 +19,11 @@ LIMIT = 1 << 28
 T = TypeVar("T")
 
 
+def new_run() -> int:
+    """The high bits of sequence numbers, by which several hosts know the SYNs of one."""
+    return (1 + secrets.randbelow(4094)) << 20
+
+
 @dataclass
 class _Report:
     answer: str = ""

@@ -45,7 +45,10 @@ def differences(
     suspects = [_suspects(failure, endpoints) for failure in failures]
     blamed = {(end.host, end.container) for ends in suspects for end in ends}
     working = [end for end in endpoints.values() if (end.host, end.container) not in blamed]
-    compared = [list(_comparisons(f, ends, working)) for f, ends in zip(failures, suspects, strict=True)]
+    joined = grouped((_container(end), end.network_id) for end in endpoints.values())
+    compared = [
+        list(_comparisons(f, its, working, joined)) for f, its in zip(failures, suspects, strict=True)
+    ]
     spaces = {space for its in compared for one in its for space in (one.own, *one.others)}
     by_host = grouped((space.host, space) for space in spaces)
 
@@ -70,13 +73,18 @@ def _suspects(failure: Failure, endpoints: Mapping[str, Endpoint]) -> list[Endpo
 
 
 def _comparisons(
-    failure: Failure, suspects: Sequence[Endpoint], working: Sequence[Endpoint]
+    failure: Failure,
+    suspects: Sequence[Endpoint],
+    working: Sequence[Endpoint],
+    joined: Mapping[Space, Sequence[str]],
 ) -> Iterator[Comparison]:
+    """``joined`` has the networks of each container."""
     kind, subject = failure.results[0].kind, failure.subject
     for end in suspects:
         near = sorted(working, key=lambda e: (e.network_id != end.network_id, e.host != end.host))
         if subject is None or subject.container:
-            yield Comparison(_container(end), _first(map(_container, near)))
+            alike = [e for e in near if joined[_container(e)] == joined[_container(end)]]
+            yield Comparison(_container(end), _first(map(_container, alike or near)))
         # With two hosts, the other end is all there is to compare with.
         far = [e for e in near if e.host not in failure.hosts] or [e for e in near if e.host != end.host]
         if kind == PEERS:

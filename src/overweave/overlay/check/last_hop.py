@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import PurePosixPath
 
 from overweave.agent.hops import sequence
 from overweave.agent.namespaces import HOST
-from overweave.agent.records import SIZE, Endpoint, Hop, Result, decode
+from overweave.agent.records import EGRESS_SIZE, SIZE, Endpoint, Hop, Result, decode
 from overweave.agent.sender import Probe
 from overweave.core.grouping import grouped
 from overweave.core.printable import one_line
 from overweave.remote.facts.namespaces import belongs
 
-from .agents import Agents
+from .agents import Agents, new_run
 
 
 def last_hops(
@@ -23,7 +22,7 @@ def last_hops(
 ) -> dict[Result, str]:
     """A sentence for each result whose SYN failed, of at most 16 results."""
     traced = [result for result in results if result.port]
-    run = (1 + secrets.randbelow(4094)) << 20
+    run = new_run()
     places = grouped((e.host, e.namespace) for r in traced for e in _ends(r, endpoints))
     hosts = {host for result in traced for host in (result.source_host, result.target_host) if host}
     probes = grouped((r.source_host, _probe(r, endpoints, sequence(run, n))) for n, r in enumerate(traced))
@@ -44,7 +43,8 @@ def _ends(result: Result, endpoints: Mapping[str, Endpoint]) -> list[Endpoint]:
 def _probe(result: Result, endpoints: Mapping[str, Endpoint], number: int) -> Probe:
     source = endpoints.get(result.source_id)
     namespace = source.namespace if source else HOST
-    return Probe(namespace, result.address, result.port, full=result.check == SIZE, sequence=number)
+    full = result.check in (SIZE, EGRESS_SIZE)
+    return Probe(namespace, result.address, result.port, full=full, sequence=number)
 
 
 def describe(result: Result, seen: Mapping[str, Sequence[Hop]], endpoints: Mapping[str, Endpoint]) -> str:

@@ -25,6 +25,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from .agents import Agents
 from .closed_ports import ClosedPorts
 from .differences import differences
+from .diverted_ports import with_diverted
 from .failures import Failure, failures, with_cause
 from .last_hop import last_hops
 from .probes import Probed, probe
@@ -66,6 +67,7 @@ def measure(session: Session, facts: FleetFacts) -> tuple[Probed, list[Failure],
     closed = ClosedPorts(session, facts)
     with closing(Agents(session)) as agents:
         probed = probe(session, agents, facts, intended=closed.is_intended)
+        probed = replace(probed, results=with_diverted(session, agents, facts, probed.results))
         dead = {r.target_id for r in probed.results if r.check == LOCAL_PORT and r.problem}
         # A container that its own host does not reach needs no second report.
         results = [

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 
-from overweave.agent.records import ACCEPTED, NO_TARGET, PASSED, SUSPECT, Accept, Result
+from overweave.agent.records import ACCEPTED, FAILED, NO_TARGET, PASSED, REMOTE_PORT, SUSPECT, Accept, Result
 from overweave.core.findings import Finding, Severity, error, note
 from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
@@ -87,11 +88,17 @@ def of_probes(probed: Probed, rules: Mapping[tuple[str, int], str]) -> Iterator[
         seen = f"ports on the routing mesh were not probed, of {counted(probed.on_mesh, 'task')}"
         yield note("probes.mesh", seen, fix="`fab prove-services --all` tests them")
     for result in probed.results:
+        if result.check != REMOTE_PORT:
+            continue
+        rule, name = rules.get((result.target_id, result.port)), one_line(result.target)
+        port, host = f"port {result.port} of {name}", result.target_host
         if result.state == SUSPECT:
-            rule = rules.get((result.target_id, result.port), "a firewall may intend that")
-            port = f"port {result.port} of {one_line(result.target)}"
-            yield note(
-                result.check, f"{port} is closed to {result.source_host}: {rule}", host=result.target_host
+            seen = f"{port} is closed to {result.source_host}: {rule or 'a firewall may intend that'}"
+            yield note(result.check, seen, host=host)
+        elif result.state == FAILED and rule:
+            fix = f"`docker restart {shlex.quote(name)}` there writes it again"
+            yield error(
+                "firewall.published", f"Docker's rule that accepts {port} is missing", fix=fix, host=host
             )
 
 

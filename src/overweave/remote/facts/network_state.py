@@ -19,11 +19,14 @@ INDIVIDUAL = re.compile(
     re.VERBOSE,
 )
 """What differs between any two hosts or containers."""
-SUSPICIOUS = re.compile(r"(?i)drop|reject|blackhole|unreachable|prohibit|down|netem|nat\b|default|mtu|=")
+SUSPICIOUS = re.compile(
+    r"(?i)drop|reject|blackhole|unreachable|prohibit|down|disabled|isolated|static|netem|nat\b|default|mtu|="
+)
 DECIDES_NOTHING = re.compile(r"|\}|COMMIT|#.*|:\S+ (ACCEPT|-) .*|type .* policy accept;")
 NOISE = re.compile(
     r"^\d+: | \[\d+:\d+\]| valid_lft.*| qdisc noqueue| (mode DEFAULT )?group default.*?(?= link/)| brd \S+"
 )
+PORT_SETTING = re.compile(r"\b(?:state \w+|\w+ (?:on|off))\b")
 OF_IPTABLES = re.compile(r"table ip6? (filter|nat|raw|mangle|security) ")
 
 
@@ -35,7 +38,8 @@ def question(pattern: str) -> Question[list[str]]:
 
 def state_lines(text: str) -> list[str]:
     """Each line with what it is: the command, the table and the chain."""
-    lines, source, table, chain = [], "", "", ""
+    lines: list[str] = []
+    source = table = chain = ""
     for line in (" ".join(raw.replace("\\", " ").split()) for raw in text.splitlines()):
         if line.startswith("== "):
             source, table, chain = line[3:], "", ""
@@ -43,6 +47,10 @@ def state_lines(text: str) -> list[str]:
             table = f"{line[1:]} "
         elif source == "nft" and line.startswith(("table ", "chain ")):
             table, chain = (line[:-1], "") if line.startswith("table") else (table, line[:-1])
+        elif source == "bridge port" and (port := re.match(r"\d+: ([^@: ]+)", line)):
+            lines += (f"{source} {port[1]} {setting}" for setting in PORT_SETTING.findall(line))
+        elif source == "link" and re.match(r"\d+: (veth|vxlan)", line) and " master " not in line:
+            lines.append(f"{source} {NOISE.sub('', line)}, on no bridge")
         elif not DECIDES_NOTHING.fullmatch(line) and not OF_IPTABLES.match(table):
             lines.append(f"{source} {table}{chain}{line if source == 'rule' else NOISE.sub('', line)}")
     return lines
@@ -62,5 +70,5 @@ def compare(own: Sequence[str], references: Sequence[Sequence[str]]) -> Iterator
 
 def _setting(shape: str) -> str:
     """What a line is about, without its value."""
-    named = re.match(r"sysctl [^=]*|(link|bridge port) [^ ]*|iptables \w+ :\w+", shape)
+    named = re.match(r"sysctl [^=]*|link [^ ]*|bridge port \S* \w+|iptables \w+ :\w+", shape)
     return named[0] if named else shape
