@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from overweave.cli import called_as
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
@@ -34,7 +35,8 @@ class Entry:
 
 
 def _entry(word: str, title: str, lines: Iterable[Line]) -> Entry:
-    return Entry(word, one_line(title, LINE), tuple((key, one_line(it, LINE)) for key, it in lines if it))
+    safe = tuple((label, called_as.own(one_line(line, LINE))) for label, line in lines if line)
+    return Entry(word, one_line(title, LINE), safe)
 
 
 def _first(sentences: Sequence[str], label: str = "") -> list[Line]:

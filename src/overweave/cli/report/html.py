@@ -16,6 +16,7 @@ from importlib import resources
 from typing import Any
 
 from overweave import __version__
+from overweave.cli import called_as
 from overweave.core.printable import one_line
 from overweave.core.render import fill
 from overweave.overlay.proof.matrix import UNDERLAY, Cause, Cell, Matrix, Pair, Verdict
@@ -142,7 +143,7 @@ def _cause_data(cause: Cause, numbers: Mapping[str, int]) -> dict[str, Any]:
     return {
         "where": one_line(cause.place),
         "seen": one_line(cause.seen),
-        "fix": one_line(cause.fix),
+        "fix": called_as.own(one_line(cause.fix)),
         "issues": [one_line(issue, 100) for issue in cause.issues],
         "count": len(cause.pairs),
         "pairs": [[numbers[a], numbers[b]] for a, b in cause.pairs if a in numbers and b in numbers],

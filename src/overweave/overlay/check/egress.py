@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from overweave.agent.records import EGRESS, NO_TARGET, Accept
 from overweave.core.model import ANCHOR_LABEL
+from overweave.overlay.network import existing_overlay
 from overweave.overlay.proof.matrix import UNMEASURED, Cause, Egress, Matrix
 from overweave.overlay.proof.place import running_anchors
 from overweave.overlay.session import Session
@@ -27,10 +28,8 @@ FIX = (
 def measure_egress(session: Session, facts: FleetFacts) -> tuple[Egress, ...]:
     """Nothing for an internal network, and for a single host without targets."""
     fleet = facts.fleet
-    networks = (facts.hosts[name].network(fleet.network.name) for name in fleet.names)
-    if any(network and network.internal for network in networks):
-        return ()
-    if not fleet.names[1:] and not fleet.check.egress:
+    network = existing_overlay(facts)
+    if (network and network.internal) or not (fleet.names[1:] or fleet.check.egress):
         return ()
     # It is not red here, so nobody has to wait and see whether it lasts.
     check = replace(fleet.check, accept=(*fleet.check.accept, Accept(NO_TARGET)))

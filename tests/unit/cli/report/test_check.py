@@ -14,6 +14,7 @@ from tests.unit.cli.report.fleets import AT, HOSTILE, LEAK, LEAKS, encrypted, fl
 from tests.unit.cli.report.test_html import Page
 
 from overweave.agent import monitor_state
+from overweave.cli import called_as
 from overweave.cli.report import check_junit, check_metrics, check_page, check_text, prometheus
 from overweave.cli.report.terminal import SafeConsole
 from overweave.core.findings import error
@@ -100,6 +101,12 @@ def test_a_red_proof_says_why_without_a_finding(proof, reason):
     assert reason in outcomes(verdict, "failure")["proof", "host2"].text
     assert reason.replace(">", "\\u003e") in page(verdict)
     assert metrics(verdict)["check_proof_green"][0][1] == 0
+
+
+def test_remedies_name_the_program_that_was_typed():
+    with called_as.called("overweave"):
+        assert "`overweave repair`" in page(broken())
+        assert "fix: `overweave repair`" in outcomes(broken(), "failure")["findings", "host1"].text
 
 
 def test_a_host_that_was_not_asked_passes_no_test():
