@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import sys
 from collections.abc import Iterator
-from dataclasses import replace
 from datetime import UTC, datetime
 
 from invoke.exceptions import Exit
@@ -65,22 +64,18 @@ def _log_named_now() -> Iterator[None]:
 
 def _write(run: Run, verdict: Verdict) -> None:
     # Imported late: most runs write no file.
-    from overweave.cli.report import check_data, check_junit, check_metrics, check_page
+    from overweave.cli.report import check_data, check_junit, check_metrics, check_page, data
 
-    now, network, missing = (
-        datetime.now(UTC),
-        run.session.fleet.network.name,
-        run.session.not_asked or NotAsked(),
-    )
+    now, network = datetime.now(UTC), run.session.fleet.network.name
+    missing = run.session.not_asked or NotAsked()
     proof = not_asked.in_proof(verdict.proof or Matrix(network, verdict.hosts, (), {}), missing)
+    more = not_asked.data(missing) | ({"proof": data.matrix(proof)} if verdict.proof and missing else {})
     why = not_asked.reasons(missing)
-    # For programs, as in the proof's own files, a host that was not asked has pairs that are not measured.
-    whole = replace(verdict, proof=verdict.proof and proof)
     run.files.write(
-        json=lambda: output_files.as_json(check_data.verdict(whole) | not_asked.data(missing)),
+        json=lambda: output_files.as_json(check_data.verdict(verdict) | more),
         junit=lambda: check_junit.document(verdict, network, now, missing.names),
         prometheus=lambda: check_metrics.metrics(
-            whole, network, now, reason="unreachable" if why else "", message=why
+            verdict, network, now, reason="unreachable" if why else "", message=why
         ),
         html=lambda: check_page.page(verdict, proof, now),
     )

@@ -23,7 +23,7 @@ SHARED = ("healthy", "containers", "probes", "probe_failed", "ports_closed")
 METRICS = {f"overweave_{name}": f"{monitor_state.METRICS[name]}." for name in SHARED} | {
     "overweave_check_findings": "Findings that the inventory does not accept.",
     "overweave_check_error": f"1 for each of the first {MOST} findings that are errors.",
-    "overweave_check_proof_green": "Whether the proof between the anchors ran, and is green.",
+    "overweave_check_proof_green": "Whether the proof between the anchors of all hosts ran, and is green.",
     "overweave_check_incomplete": "1 with the reason if the check could not ask all hosts; else absent.",
     "overweave_check_seconds": "How long the check took.",
     "overweave_check_timestamp_seconds": "When the check ended, since the epoch.",
@@ -36,7 +36,7 @@ def metrics(
     """``result`` is None for a run without one. ``reason`` and ``message``: as for a proof."""
     samples: list[Sample] = [
         ("healthy", {}, bool(result and result.healthy)),
-        *(_measured(result) if result else ()),
+        *(_measured(result, complete=not reason) if result else ()),
         *([("check_incomplete", {"reason": reason}, 1)] if reason else ()),
         ("check_seconds", {}, round(result.seconds, 3) if result else 0),
         ("check_timestamp_seconds", {}, at.timestamp()),
@@ -45,7 +45,7 @@ def metrics(
     return textfile(METRICS, named, message)
 
 
-def _measured(result: Verdict) -> Iterator[Sample]:
+def _measured(result: Verdict, *, complete: bool) -> Iterator[Sample]:
     yield "containers", {}, result.probed.containers
     for kind in KINDS:
         for state in (PASSED, FAILED, ACCEPTED):
@@ -63,4 +63,4 @@ def _measured(result: Verdict) -> Iterator[Sample]:
         yield "check_findings", {"severity": severity}, count[severity]
     for finding in result.errors[:MOST]:
         yield "check_error", {"check": finding.check, "where": finding.where}, 1
-    yield "check_proof_green", {}, bool(result.proof and result.proof.green)
+    yield "check_proof_green", {}, bool(complete and result.proof and result.proof.green)

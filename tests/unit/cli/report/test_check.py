@@ -113,6 +113,8 @@ def test_a_host_that_was_not_asked_passes_no_test():
     silent = error("host.silent", "it was not asked", host="host4")
     verdict = healthy(hosts=(*healthy().hosts, "host4"), findings=(silent,))
     assert list(outcomes(verdict, "failure", ["host4"])) == [("findings", "host4"), ("verdict", "healthy")]
+    found = families(check_metrics.metrics(verdict, "shop", AT, reason="unreachable"))
+    assert [found[name].samples[0].value for name in ("healthy", "check_proof_green")] == [0, 0]
     skipped = outcomes(verdict, "skipped", ["host4"])
     assert [it.get("message") for (_, host), it in skipped.items() if host == "host4"] == ["not measured"] * 5
 
