@@ -12,6 +12,8 @@ from overweave.core.grouping import grouped
 from overweave.overlay.layers import Layer, breaks, hosts_of, layer_of
 
 FROM, TO, BOTH = "from", "to", "from and to"
+FORWARDING = "kernel.forwarding"
+"""Only a warning of doctor, because the overlay works without it."""
 BELOW = {Layer.ROUTE, Layer.FIREWALL}
 LAYERS = {
     PEERS: BELOW | {Layer.TUNNEL, Layer.CONTROL, Layer.DATA},
@@ -77,7 +79,9 @@ def failures(failed: Iterable[Result], passed: Iterable[Result]) -> list[Failure
     """A subject without a probe that passed takes its failed ones, the subject with most of them first. So a
     container is not blamed for having probed a broken one."""
     groups = grouped(((result.check, _job(result)), result) for result in failed)
-    works = {(_job(result), s) for result in passed for s in subjects(result)} if groups else set()
+    # A container that reaches only its own host's is still the one to blame.
+    far = (r for r in passed if r.kind != PEERS or r.source_host != r.target_host)
+    works = {(_job(result), s) for result in far for s in subjects(result)} if groups else set()
     found = []
     for (check, job), results in groups.items():
         left = dict.fromkeys(results)
@@ -115,6 +119,6 @@ def with_cause(failure: Failure, findings: Sequence[Finding]) -> Failure:
         return near and layer in LAYERS[kind] and (layer not in BELOW or of_overlay)
 
     names = {word for r in failure.results for word in (r.source, r.target, r.address) if word}
-    causes = [finding for finding in findings if finding.severity is Severity.ERROR and fits(finding)]
+    causes = [f for f in findings if (f.severity is Severity.ERROR or f.check == FORWARDING) and fits(f)]
     causes.sort(key=lambda finding: names.isdisjoint(finding.seen.replace(",", " ").split()))
     return replace(failure, cause=next(iter(causes), None))

@@ -87,12 +87,14 @@ def of_probes(probed: Probed, rules: Mapping[tuple[str, int], str]) -> Iterator[
     if probed.on_mesh:
         seen = f"ports on the routing mesh were not probed, of {counted(probed.on_mesh, 'task')}"
         yield note("probes.mesh", seen, fix="`fab prove-services --all` tests them")
+    failing = {host for r in probed.results if r.state == FAILED for host in (r.source_host, r.target_host)}
     for result in probed.results:
         if result.check != REMOTE_PORT:
             continue
         rule, name = rules.get((result.target_id, result.port)), one_line(result.target)
         port, host = f"port {result.port} of {name}", result.target_host
-        if result.state == SUSPECT:
+        # Where other probes fail, too, a firewall is a poor guess.
+        if result.state == SUSPECT and (rule or host not in failing):
             seen = f"{port} is closed to {result.source_host}: {rule or 'a firewall may intend that'}"
             yield note(result.check, seen, host=host)
         elif result.state == FAILED and rule:

@@ -27,6 +27,7 @@ NOISE = re.compile(
     r"^\d+: | \[\d+:\d+\]| valid_lft.*| qdisc noqueue| (mode DEFAULT )?group default.*?(?= link/)| brd \S+"
 )
 PORT_SETTING = re.compile(r"\b(?:state \w+|\w+ (?:on|off))\b")
+OF_INTERFACE = re.compile(r"(?<=^sysctl ipv4/conf/)[^/]+")
 OF_IPTABLES = re.compile(r"table ip6? (filter|nat|raw|mangle|security) ")
 
 
@@ -53,7 +54,11 @@ def state_lines(text: str) -> list[str]:
             lines.append(f"{source} {NOISE.sub('', line)}, on no bridge")
         elif not DECIDES_NOTHING.fullmatch(line) and not OF_IPTABLES.match(table):
             lines.append(f"{source} {table}{chain}{line if source == 'rule' else NOISE.sub('', line)}")
-    return lines
+    # An interface's sysctl that is like the one for all says nothing new.
+    known = set(lines)
+    return [
+        line for line in lines if (of_all := OF_INTERFACE.sub("all", line)) == line or of_all not in known
+    ]
 
 
 def compare(own: Sequence[str], references: Sequence[Sequence[str]]) -> Iterator[tuple[str, str]]:
