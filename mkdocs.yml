@@ -30,6 +30,7 @@ nav:
       - tunnel.md
       - networks.md
       - monitoring.md
+      - watch.md
       - bench.md
       - playbooks.md
   - Fix:

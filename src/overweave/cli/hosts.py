@@ -144,7 +144,6 @@ def remove_host(
 
 @cluster_task(
     section=Section.CHANGE,
-    featured=4,
     help=GONE | {"host": "its name in the inventory, which the new machine has now"},
 )
 def replace_host(c: FleetContext, host: str, options: Options = CHANGING_NETWORK, address: str = "") -> None:

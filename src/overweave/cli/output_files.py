@@ -150,6 +150,20 @@ def write(option: str, target: str, words: str) -> None:
             write_atomically(path, words)
 
 
+def stream(option: str, target: str) -> Callable[[str], None]:
+    """As `write`, for a report that others read while it grows. Returns the function that adds to it."""
+    write(option, target, "")
+
+    def add(words: str) -> None:
+        if target == STDOUT:
+            print(words, end="", flush=True)
+            return
+        with _real_path(option, target) as path, path.open("a", encoding="utf-8") as file:
+            file.write(words)
+
+    return add
+
+
 def _try_out(option: str, target: str) -> None:
     with _real_path(option, target) as path:
         if path.is_dir():
