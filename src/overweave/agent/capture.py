@@ -88,17 +88,22 @@ def packet_socket(*filters: Filter) -> socket.socket:
     return sock
 
 
-def raw_socket(family: int, protocol: int, tests: Filter) -> socket.socket:
-    """Gets copies of what the firewall has let in. Read it with `sockets.payloads`."""
+def raw_socket(family: int, protocol: int, tests: Filter, *, early: bool = False) -> socket.socket:
+    """Gets copies of what the firewall has let in. Read it with `sockets.payloads`.
+
+    ``early``: nothing passes the tests yet. That saves a filter, which the kernel takes long to compile.
+    """
     sock = socket.socket(family, socket.SOCK_RAW, protocol)
-    _discard_unfiltered(sock)
-    attach_filter(sock, any_of([_SKIP_HEADER[4], *tests] if family == socket.AF_INET else tests))
+    program = any_of([_SKIP_HEADER[4], *tests] if family == socket.AF_INET else tests)
+    _discard_unfiltered(sock, program if early else None)
+    if not early:
+        attach_filter(sock, program)
     return sock
 
 
-def _discard_unfiltered(sock: socket.socket) -> None:
+def _discard_unfiltered(sock: socket.socket, program: Filter | None = None) -> None:
     """A new socket gets all packets until it has a filter."""
-    attach_filter(sock, [_DROP])
+    attach_filter(sock, program or [_DROP])
     enlarge_buffer(sock)
     for _ in received(sock):
         pass

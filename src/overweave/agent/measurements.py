@@ -121,24 +121,30 @@ def reach_fleet(namespace: str, hosts: Sequence[Host]) -> Measurement:
     """A container must get the answer from another host that its own host gets. So no firewall of that other
     host causes an alarm. Pings come last, because they would miss a fault that only TCP has."""
     near = hosts[:EGRESS_HOSTS]
-    choices = [
-        *([(host, Probe(HOST, host.address, host.port))] for host in near),
-        [(host, Probe(HOST, host.address)) for host in near],
-        [(host, Probe(HOST, host.inner_address)) for host in near if host.inner_address != host.address],
-    ]
-    for choice in filter(None, choices):
-        answers = yield [probe for _, probe in choice]
-        for (host, probe), expected in zip(choice, answers):
-            if expected.kind:
-                outcome = yield from _like_its_host(namespace, probe, expected.kind)
-                return outcome._replace(host=host.name)
-    return Outcome(NO_TARGET, f"its host itself gets no answer from {' or '.join(h.name for h in near)}")
+    (host, probe), *rest = (
+        *((host, Probe(HOST, host.address, host.port)) for host in near),
+        *((host, Probe(HOST, host.address)) for host in near),
+        *((host, Probe(HOST, host.inner_address)) for host in near if host.inner_address != host.address),
+    )
+    # The first choice is usually answered, and each further step takes new sockets in every container.
+    expected, answer = yield [probe, _large_from(namespace, probe)]
+    if not expected.kind:
+        answers = yield [probe for _, probe in rest]
+        if not (answered := [(*choice, its) for choice, its in zip(rest, answers) if its.kind]):
+            names = " or ".join(host.name for host in near)
+            return Outcome(NO_TARGET, f"its host itself gets no answer from {names}")
+        host, probe, expected = answered[0]
+        (answer,) = yield [_large_from(namespace, probe)]
+    outcome = yield from _like_its_host(_large_from(namespace, probe), answer, expected.kind)
+    return outcome._replace(host=host.name)
 
 
-def _like_its_host(namespace: str, of_host: Probe, expected: str) -> Measurement:
-    small = of_host._replace(namespace=namespace)
-    large = small._replace(full=bool(small.port))
-    (answer,) = yield [large]
+def _large_from(namespace: str, of_host: Probe) -> Probe:
+    return of_host._replace(namespace=namespace, full=bool(of_host.port))
+
+
+def _like_its_host(large: Probe, answer: Answer, expected: str) -> Measurement:
+    small = large._replace(full=False)
     if answer.kind == expected:
         return Outcome(TO_FLEET)
     # If a router has reported a smaller MTU meanwhile, the second large probe has that size.

@@ -204,7 +204,7 @@ class _Batch:
                 by_ends[(*target, port)] = probe
                 sequence = probe.sequence or self._run + number
                 packets[probe] = syn((answer.source, port), target, sequence, answer.size - IPV4_HEADER)
-            raw = self._keep(raw_socket(family, TCP, load_payload(2, 2) + one_of(*ports)))
+            raw = self._keep(raw_socket(family, TCP, load_payload(2, 2) + one_of(*ports), early=True))
             if family == socket.AF_INET:
                 raw.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
             self._loop.on_readable(raw, partial(self._read_syns, raw, by_ends))
@@ -222,7 +222,7 @@ class _Batch:
         if not probes:
             return
         tests = load_payload(0, 1) + one_of(ECHO_REPLY) + load_payload(8) + one_of(self._run)
-        raw = self._keep(raw_socket(socket.AF_INET, ICMP, tests))
+        raw = self._keep(raw_socket(socket.AF_INET, ICMP, tests, early=True))
         for number, probe, _ in self._routed(probes):
             packet = echo_request(struct.pack("!HI", number, self._run), SMALL)
             self._unanswered[probe] = partial(raw.sendto, packet, (probe.address, 0))
