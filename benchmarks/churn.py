@@ -26,6 +26,7 @@ CHANGES = {
     "replace": ("rm", "--force"),
 }
 """Of a running container, with Docker's command. A replacement has the same name."""
+ADDRESS = "--format={{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
 MOST_GROWTH = 1.0
 """Megabytes. Python's allocator takes memory in steps of this size."""
 
@@ -44,8 +45,9 @@ def main(words: Sequence[str]) -> int:
         workload.must("check")
         workload.wait_until_healthy()
         began, before = time.time(), [usage(host) for host in hosts]
-        with ThreadPoolExecutor(len(hosts)) as pool:
+        with ThreadPoolExecutor(len(hosts) + 1) as pool:
             changing = [pool.submit(_change, workload, h, wanted.seed, wanted.pause, done) for h in hosts]
+            changing.append(pool.submit(_move, workload, wanted.seed, 4 * wanted.pause, done))
             try:
                 statuses = _check(workload, wanted.minutes * 60, wanted.check_every)
             finally:
@@ -107,4 +109,24 @@ def _change(
             must(host, docker, *command)
         last[number] = change
         made[change] += 1
+    return made
+
+
+def _move(workload: Workload, seed: int, pause: float, done: threading.Event) -> Counter[str]:
+    """Move a container from host to host, with its name and its address. Left alone, a swarm reuses an
+    address only after it has used all others."""
+    dice, made, name = random.Random(seed), Counter[str](), "moving"  # noqa: S311
+    docker, run, *options = workload.run_command(name, 1)
+    must(host := workload.hosts[0], docker, run, *options)
+    while not done.wait(dice.expovariate(1 / pause)):
+        address = must(host, docker, "inspect", ADDRESS, name).strip()
+        must(host, docker, "rm", "--force", name)
+        host = dice.choice(workload.hosts)
+        if host.run((docker, run, "--ip", address, *options), timeout=120).ok:
+            made["reused address"] += 1
+        else:
+            # The swarm has not released the address yet, or another container has taken it.
+            must(host, docker, "rm", "--force", name)
+            must(host, docker, run, *options)
+            made["move"] += 1
     return made

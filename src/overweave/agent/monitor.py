@@ -27,8 +27,9 @@ from .server import Server
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-INTERVAL_SECONDS = 8
-"""From the start of a round to the next one."""
+INTERVAL_SECONDS = 9
+"""From the start of a round to the next one. To confirm a failure takes up to 9 s more, and a round with 50
+containers takes up to 90 ms of a processor: so it is red within 20 s, at 1 % of a core."""
 RETRY_SECONDS = 1
 """The greatest age of the listings that confirm a failure, and the pause after a round that took long."""
 LEAST_KEY_BYTES = 16
@@ -92,7 +93,8 @@ class Monitor:
         # Failures of a young container don't count yet, so one in a restart loop must not hurry the rounds.
         young = {e.id for listing in (survey.listing, *others.values()) for e in listing.endpoints if e.young}
         if any(young.isdisjoint((result.source_id, result.target_id)) for result in self._suspects):
-            return max(probing + GRACE_SECONDS - now, 0)
+            # To wait for an engine that hangs takes longer than the grace.
+            return RETRY_SECONDS if problem else max(probing + GRACE_SECONDS - now, 0)
         return max(started + INTERVAL_SECONDS - now, RETRY_SECONDS)
 
     def _ask(self, hosts: Sequence[Host], seconds: int) -> tuple[dict[str, Listing], list[Result]]:
