@@ -17,21 +17,16 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from .loop import Loop
 from .monitor_output import Output
-from .monitor_peers import Neighbours, answer, fetch
+from .monitor_peers import answer, fetch
+from .monitor_rounds import INTERVAL_SECONDS, Prober
 from .monitor_state import metrics
 from .monitor_surveys import Surveys
-from .records import FAILED, NO_ENGINE, NO_PEER, SUSPECT, Host, Listing, Result, Settings, parse
-from .rounds import GRACE_SECONDS, Rounds
+from .records import NO_PEER, Host, Listing, Result, Settings, parse
 from .server import Server
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-INTERVAL_SECONDS = 9
-"""From the start of a round to the next one. To confirm a failure takes up to 9 s more, and a round with 50
-containers takes up to 90 ms of a processor: so it is red within 20 s, at 1 % of a core."""
-RETRY_SECONDS = 1
-"""The greatest age of the listings that confirm a failure, and the pause after a round that took long."""
 LEAST_KEY_BYTES = 16
 STATE_FILE, TEXTFILE = "state.json", "overweave-monitor.prom"
 
@@ -51,11 +46,10 @@ class Monitor:
     def __init__(self, config: Config, key: bytes, folder: str) -> None:
         self._config, self._key = config, key
         self._host = config.settings.host
-        self._surveys, self._rounds = Surveys(self._host), Rounds(config.settings)
-        self._neighbours = Neighbours(config.settings.others)
+        self._surveys = Surveys(self._host)
         textfile = config.textfile and os.path.join(config.textfile, TEXTFILE)
         self._output = Output(self._host, os.path.join(folder, STATE_FILE), textfile)
-        self._suspects: list[Result] = []
+        self._prober = Prober(config.settings, self._surveys, self._output)
 
     def run(self) -> None:
         config, scraping, peers = self._config, Loop(), Loop()
@@ -69,33 +63,11 @@ class Monitor:
         _notify("READY=1")
         try:
             while True:
-                pause = self._round()
+                pause = self._prober.measure(*self._ask(*self._prober.begin()))
                 _notify("WATCHDOG=1")
                 time.sleep(pause)
         finally:
             self._output.stop()
-
-    def _round(self) -> float:
-        """Returns the seconds until the next one."""
-        started = time.monotonic()
-        age = RETRY_SECONDS if self._suspects else INTERVAL_SECONDS + 1
-        others, more = self._ask(self._neighbours.now, age)
-        survey, problem = self._surveys.get(RETRY_SECONDS)
-        if problem:
-            more.append(Result(NO_ENGINE, source_host=self._host, problem=problem))
-        probing = time.monotonic()
-        results = self._rounds.run(survey, others, more)
-        failing = {result.target_host for result in results if result.state in (SUSPECT, FAILED)}
-        self._neighbours.advance(survey.listing, others, failing)
-        self._suspects = [result for result in results if result.state == SUSPECT]
-        now = time.monotonic()
-        self._output.end_round(results, len(survey.containers), time.time(), now - started)
-        # Failures of a young container don't count yet, so one in a restart loop must not hurry the rounds.
-        young = {e.id for listing in (survey.listing, *others.values()) for e in listing.endpoints if e.young}
-        if any(young.isdisjoint((result.source_id, result.target_id)) for result in self._suspects):
-            # To wait for an engine that hangs takes longer than the grace.
-            return RETRY_SECONDS if problem else max(probing + GRACE_SECONDS - now, 0)
-        return max(started + INTERVAL_SECONDS - now, RETRY_SECONDS)
 
     def _ask(self, hosts: Sequence[Host], seconds: int) -> tuple[dict[str, Listing], list[Result]]:
         """The listings of other hosts, and a result for each. A host reports a dead engine itself."""

@@ -24,7 +24,7 @@ class Output:
     def __init__(
         self, host: str, state_file: str, textfile: str, clock: Callable[[], float] = time.monotonic
     ) -> None:
-        """``textfile`` is "" for none."""
+        """A file that is "" is not written."""
         self.state = State(host)
         self._state_file, self._textfile, self._clock = state_file, textfile, clock
         self._last_round = self._last_red = clock()
@@ -57,7 +57,8 @@ class Output:
         for line in changes(self.state, state):
             print(line, flush=True)
         self.state = state
-        self._write(self._state_file, encode(state))
+        if self._state_file:
+            self._write(self._state_file, encode(state))
         if self._textfile:
             self._write(self._textfile, metrics(state))
 

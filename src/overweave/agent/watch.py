@@ -13,13 +13,13 @@ import time
 from typing import Any
 
 from .commands import run
-from .monitor import RETRY_SECONDS, STATE_FILE
-from .monitor_peers import Neighbours
+from .monitor import STATE_FILE
+from .monitor_output import Output
+from .monitor_rounds import Prober
 from .monitor_state import State
 from .monitor_surveys import Surveys
 from .protocol import report
-from .records import FAILED, NO_ENGINE, SUSPECT, Listing, Result, Settings, encode, parse
-from .rounds import Rounds
+from .records import Listing, Settings, encode, parse
 
 MOST_LINES = 500
 IDLE_SECONDS = 300
@@ -30,7 +30,8 @@ class Requests:
     def __init__(self, host: str, unit_file: str, folder: str) -> None:
         """``unit_file`` and ``folder`` are those of the monitor, which may not be installed."""
         self._unit_file, self._unit, self._folder = unit_file, os.path.basename(unit_file), folder
-        self._host, self._surveys, self._state = host, Surveys(host), State(host)
+        # What the output prints for a journal has no token, so the tool ignores it.
+        self._surveys, self._output = Surveys(host), Output(host, "", "")
         self._sent = ""
 
     def monitor(self) -> tuple[float, bool, str | None]:
@@ -66,24 +67,16 @@ class Requests:
         return survey.listing, problem
 
     def start(self, settings: Any) -> None:
-        decoded = Settings.decode(settings)
-        self._rounds, self._neighbours = Rounds(decoded), Neighbours(decoded.others)
+        self._prober = Prober(Settings.decode(settings), self._surveys, self._output)
 
-    def neighbours(self) -> list[str]:
-        """The hosts whose listings the next round needs."""
-        return [host.name for host in self._neighbours.now]
+    def begin(self) -> tuple[list[str], int]:
+        hosts, seconds = self._prober.begin()
+        return [host.name for host in hosts], seconds
 
-    def measure(self, listings: dict[str, Any]) -> tuple[float, State, bool]:
-        """The state after one more round, and whether a failure has yet to last."""
-        started, others = time.monotonic(), {host: Listing.decode(one) for host, one in listings.items()}
-        survey, problem = self._surveys.get(RETRY_SECONDS)
-        more = [Result(NO_ENGINE, source_host=self._host, problem=problem)] if problem else []
-        results = self._rounds.run(survey, others, more)
-        failing = {result.target_host for result in results if result.state in (SUSPECT, FAILED)}
-        self._neighbours.advance(survey.listing, others, failing)
-        now, seconds = time.time(), time.monotonic() - started
-        self._state = self._state.after(results, len(survey.containers), now, seconds)
-        return now, self._state, any(result.state == SUSPECT for result in results)
+    def measure(self, listings: dict[str, Any]) -> tuple[float, State, bool, float]:
+        """The state after the round, whether a failure has yet to last, and the pause until the next one."""
+        pause = self._prober.measure({host: Listing.decode(one) for host, one in listings.items()})
+        return time.time(), self._output.state, bool(self._prober.suspects), pause
 
 
 def main(token: str, *arguments: str) -> None:

@@ -45,11 +45,10 @@ def of_monitor(host: str, text: str, now: float, skew: float) -> Sample:
     return Sample(host, now, Source.MONITOR, state)
 
 
-def of_round(host: str, answer: Any, now: float) -> tuple[Sample, bool]:
-    """A round that `fab watch` has asked for, and whether a failure in it has yet to last."""
-    host_time, value, confirming = answer
+def of_round(host: str, host_time: Any, value: Any, now: float) -> Sample:
+    """After a round that `fab watch` has asked for."""
     state = _ours(State.decode(value), ahead(host_time, now))
-    return Sample(host, now, Source.WATCH, None if state.why == STARTING else state), bool(confirming)
+    return Sample(host, now, Source.WATCH, None if state.why == STARTING else state)
 
 
 def of_journal(host: str, answer: Any, now: float, skew: float) -> tuple[Event, ...]:

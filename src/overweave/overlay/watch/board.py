@@ -135,7 +135,7 @@ class Board:
         new = [event for sample in samples for event in self._take(sample)]
         for row in list(self._rows.values()):
             # Also if this machine has slept, or its clock was set back.
-            if row.state and abs(now - row.state.time) > STALE_SECONDS:
+            if row.state and not abs(now - row.state.time) <= STALE_SECONDS:
                 new += self._lose(row, f"its last result is older than {STALE_SECONDS} s", now)
             elif not (row.state or row.problem) and abs(now - self._started) > FIRST_SECONDS:
                 new += self._lose(row, f"it has given no result within {FIRST_SECONDS} s", now)

@@ -24,9 +24,13 @@ class Directory:
     def __init__(self, fleet: Fleet) -> None:
         self.needed = False
         self._fleet, self._lock = fleet, threading.Lock()
-        self._awaited, self._deadline = set(fleet.names), time.monotonic() + WAIT_SECONDS
+        self._awaited, self._deadline = set(fleet.names), 0.0
         self._hosts: dict[str, HostFacts] = {}
         self._settings: dict[str, Settings] | None = None
+
+    def need(self) -> None:
+        if not self.needed:
+            self._deadline, self.needed = time.monotonic() + WAIT_SECONDS, True
 
     def enter(self, host: HostFacts) -> None:
         with self._lock:

@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any
 
-from overweave.agent.monitor import INTERVAL_SECONDS, RETRY_SECONDS
+from overweave.agent.monitor_rounds import RETRY_SECONDS
 from overweave.agent.records import Listing, Settings
 from overweave.agent.rounds import GRACE_SECONDS
-from overweave.core.errors import Interrupted, OverweaveError, SudoProblem, Unreachable
+from overweave.core.errors import HostKeyProblem, Interrupted, OverweaveError, SudoProblem, Unreachable
 from overweave.core.model import Fleet
 from overweave.core.printable import one_line
 from overweave.overlay.check.agents import Agent
@@ -111,7 +111,7 @@ class Follower:
                     self._follow(host)
             except Interrupted:
                 raise
-            except (OverweaveError, ValueError, TypeError) as e:
+            except (OverweaveError, ValueError, TypeError, OverflowError) as e:
                 error = e
             first, stable = False, time.monotonic() - started > STABLE_SECONDS
             if stable and not isinstance(error, OverweaveError):
@@ -129,6 +129,9 @@ class Follower:
         why = str(error)
         if isinstance(error, OverweaveError):
             why = f"{error.host}: {error.message}" if error.host not in ("", self._name) else error.message
+        if isinstance(error, HostKeyProblem | SudoProblem):
+            # The other hints are about running a task again.
+            why += f": {error.hint}"
         self._lost = True
         self._watch.directory.leave(self._name)
         self._watch.report(Sample(self._name, time.time(), problem=one_line(why)))
@@ -211,12 +214,11 @@ class _Rounds:
         self._watch, self._name, self._ask = watch, name, ask
         self._settings: Settings | None = None
         self._due = self._began = 0.0
-        self._confirming = False
-        watch.directory.needed = True
+        watch.directory.need()
 
     def run_if_due(self) -> None:
-        watch, name, started = self._watch, self._name, time.monotonic()
-        if started < self._due or (settings := watch.directory.settings(name)) is None:
+        watch, name = self._watch, self._name
+        if time.monotonic() < self._due or (settings := watch.directory.settings(name)) is None:
             return
         if isinstance(settings, str):
             watch.report(Sample(name, time.time(), Source.WATCH, problem=settings))
@@ -225,14 +227,13 @@ class _Rounds:
         if is_new:
             self._ask("start", settings)
             self._settings = settings
-        age = RETRY_SECONDS if self._confirming else INTERVAL_SECONDS + 1
-        names = watch.followers.keys() & self._ask("neighbours")
-        listings = watch.session.each(sorted(names), lambda other: watch.followers[other].listing(age)).all()
+        wanted, age = self._ask("begin")
+        names = sorted(watch.followers.keys() & wanted)
+        listings = watch.session.each(names, lambda other: watch.followers[other].listing(age)).all()
         measured = time.monotonic()
-        answer = self._ask("measure", {other: one for other, one in listings.items() if one})
-        sample, self._confirming = answers.of_round(name, answer, time.time())
+        host_time, state, suspects, pause = self._ask("measure", {n: it for n, it in listings.items() if it})
         self._began = measured if is_new else self._began
-        self._due = 0 if self._confirming else started + INTERVAL_SECONDS
+        self._due = time.monotonic() + pause
         # After a start every failure is a suspect again, which would look like its end.
-        if not self._confirming or measured - self._began > GRACE_SECONDS:
-            watch.report(sample)
+        if not suspects or measured - self._began > GRACE_SECONDS:
+            watch.report(answers.of_round(name, host_time, state, time.time()))
