@@ -104,7 +104,8 @@ def resolve(source: Endpoint, resolvers: Sequence[str], target: Endpoint, stale:
         return Outcome(LOOKUP)
     if answer.addresses:
         return Outcome(LOOKUP, f"{target.name} resolves to {answer.addresses[0]}, not to {target.address}")
-    return Outcome(LOOKUP, _unresolved(target.name, resolver, answer))
+    why = "" if RESOLVER[0] in resolvers else f": its resolv.conf lacks Docker's resolver {RESOLVER[0]}"
+    return Outcome(LOOKUP, _unresolved(target.name, resolver, answer) + why)
 
 
 def _look_up(

@@ -31,11 +31,12 @@ class Space:
 
 @frozen
 class Comparison:
-    """With an ``address``, only lines that name it count."""
+    """With an ``address``, only lines that name it count. ``same_subnets``: subnets must match, too."""
 
     own: Space
     others: tuple[Space, ...]
     address: str = ""
+    same_subnets: bool = False
 
 
 def differences(
@@ -84,7 +85,7 @@ def _comparisons(
         near = sorted(working, key=lambda e: (e.network_id != end.network_id, e.host != end.host))
         if subject is None or subject.container:
             alike = [e for e in near if joined[_container(e)] == joined[_container(end)]]
-            yield Comparison(_container(end), _first(map(_container, alike or near)))
+            yield Comparison(_container(end), _first(map(_container, alike or near)), same_subnets=True)
         # With two hosts, the other end is all there is to compare with.
         far = [e for e in near if e.host not in failure.hosts] or [e for e in near if e.host != end.host]
         if kind == PEERS:
@@ -115,7 +116,7 @@ def _first(spaces: Iterable[Space]) -> tuple[Space, ...]:
 def _unlike(compared: Comparison, states: Mapping[Space, Sequence[str]]) -> Iterator[tuple[str, str]]:
     references = [states[space] for space in compared.others if states.get(space)]
     if states.get(compared.own) and references:
-        for word, line in network_state.compare(states[compared.own], references):
+        for word, line in network_state.compare(states[compared.own], references, compared.same_subnets):
             if compared.address in line:
                 yield line, f"{word} {compared.own.title}: {one_line(line, 200)}"
 

@@ -24,7 +24,8 @@ LAYERS = {
 
 @frozen
 class Subject:
-    """The probes in a ``direction`` of a container on a network, or of all containers of a host."""
+    """The probes in a ``direction`` of a container on a network, or of all containers of a host, on one
+    network or on all."""
 
     direction: str
     host: str
@@ -32,7 +33,8 @@ class Subject:
     network: str = ""
 
     def __str__(self) -> str:
-        who = f"{self.container} ({self.host})" if self.container else f"all containers on {self.host}"
+        everybody = f"all containers{f' of {self.network}' if self.network else ''} on {self.host}"
+        who = f"{self.container} ({self.host})" if self.container else everybody
         return f"{self.direction} {who}"
 
 
@@ -72,7 +74,7 @@ def subjects(result: Result) -> Iterator[Subject]:
             yield Subject(way, host, container, result.network)
             # What passes inside a host says nothing of its paths to the others.
             if result.kind in (EGRESS, PORTS) or result.source_host != result.target_host:
-                yield Subject(way, host)
+                yield from (Subject(way, host), Subject(way, host, "", result.network))
 
 
 def failures(failed: Iterable[Result], passed: Iterable[Result]) -> list[Failure]:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Iterator, Sequence
+from ipaddress import IPv4Network
 
 from overweave.core.command import query_script
 from overweave.core.render import script
@@ -61,16 +63,26 @@ def state_lines(text: str) -> list[str]:
     ]
 
 
-def compare(own: Sequence[str], references: Sequence[Sequence[str]]) -> Iterator[tuple[str, str]]:
+def compare(
+    own: Sequence[str], references: Sequence[Sequence[str]], same_subnets: bool = False
+) -> Iterator[tuple[str, str]]:
     """The lines that ``only`` this namespace has, then those that all references have and are ``missing``
     here. Of a setting or an interface that merely differs, only its own line is shown."""
-    mine, *theirs = ({INDIVIDUAL.sub("", line): line for line in lines} for lines in (own, *references))
+    mine, *theirs = ({_shape(line, same_subnets): line for line in lines} for lines in (own, *references))
     only = [shape for shape in mine if not any(shape in other for other in theirs)]
     yield from (("only", mine[shape]) for shape in only)
     changed = {_setting(shape) for shape in only}
     for shape, line in theirs[0].items():
         if shape not in mine and all(shape in other for other in theirs) and _setting(shape) not in changed:
             yield "missing", line
+
+
+def _shape(line: str, with_subnet: bool) -> str:
+    shape = INDIVIDUAL.sub("", line)
+    if with_subnet and (found := re.match(r"(?:address \S+ inet|route) ([\d.]+/\d+)", line)):
+        with contextlib.suppress(ValueError):
+            return f"{shape} {IPv4Network(found[1], strict=False)}"
+    return shape
 
 
 def _setting(shape: str) -> str:
