@@ -15,7 +15,7 @@ from .question import Question
 LIMIT = 200_000
 """Bytes that are read of one namespace."""
 INDIVIDUAL = re.compile(
-    r"""(?:[0-9a-f]{2}:){5}[0-9a-f]{2} | \d+(?:\.\d+){3}(?::\d+)? | \bveth\w+ | \bbr-[0-9a-f]{12} | @\w+
+    r"""(?:[0-9a-f]{2}:){5}[0-9a-f]{2} | \b\d+(?:\.\d+){3}(?::\d+)? | \bveth\w+ | \bbr-[0-9a-f]{12} | @\w+
     | (?:(?<=\beth) | (?<=\bvxlan) | (?<=port\ )
     | (?<=netnsid\ ) | (?<=refcnt\ ) | (?<=reqid\ ) | (?<=\ :))\d+""",
     re.VERBOSE,
