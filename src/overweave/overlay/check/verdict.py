@@ -126,8 +126,12 @@ def accept(
     """The findings that no rule accepts, and what each rule has accepted."""
 
     def of_finding(finding: Finding) -> Accept | None:
-        return next(
-            (rule for rule in rules if rule.covers(finding.check, (finding.host, finding.peer))), None
+        covering = (rule for rule in rules if rule.covers(finding.check, (finding.host, finding.peer)))
+        # The exit code is not 0 for these, whatever is accepted.
+        return (
+            None
+            if finding.check == "host.silent" or finding.check.startswith("proof.")
+            else next(covering, None)
         )
 
     def of_result(result: Result) -> Accept | None:
