@@ -76,8 +76,13 @@ class Neighbours:
 
     @property
     def now(self) -> list[Host]:
-        in_turn = [self._turns[self._turn % len(self._turns)]] if self._turns else []
-        return list(dict.fromkeys((*self._ring, *self._kept, *in_turn)))
+        return [*self._ring, *self._kept, *filter(None, [self.in_turn])]
+
+    @property
+    def in_turn(self) -> Host | None:
+        """The one that is probed in this round only."""
+        host = self._turns[self._turn % len(self._turns)] if self._turns else None
+        return None if host in self._kept else host
 
     def advance(self, own: Listing, others: Mapping[str, Listing], failing: Collection[str]) -> None:
         lacking = {endpoint.network_id for endpoint in own.endpoints}

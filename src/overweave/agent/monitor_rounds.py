@@ -41,7 +41,8 @@ class Prober:
         if problem:
             more = (*more, Result(NO_ENGINE, source_host=self._host, problem=problem))
         probing = time.monotonic()
-        results = self._rounds.run(survey, others, more)
+        in_turn = self._neighbours.in_turn
+        results = self._rounds.run(survey, others, more, in_turn.name if in_turn else "")
         failing = {result.target_host for result in results if result.state in (SUSPECT, FAILED)}
         self._neighbours.advance(survey.listing, others, failing)
         self.suspects = [result for result in results if result.state == SUSPECT]

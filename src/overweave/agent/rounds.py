@@ -1,4 +1,4 @@
-"""Chooses what a host measures in a round, and decides when a failure has lasted long enough to count."""
+"""Plans what a host measures in a round, and decides when a failure has lasted long enough to count."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from .listeners import ANY
 from .measurements import local_port, reach, reach_fleet, reach_target, remote_port, resolve, run
+from .pairing import name_pairs, peer_pairs
 from .proxies import Proxies
 from .records import (
     ACCEPTED,
@@ -28,17 +29,13 @@ from .records import (
 from .survey import Container, Survey
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Collection, Iterable, Iterator, Mapping
 
     from .measurements import Measurement
-
-    Pair = tuple[Endpoint, Endpoint]
+    from .pairing import Pair
 
 GRACE_SECONDS = 3.0
 """A failure counts if both containers are still listed so long after it, and it happens again."""
-ALL_PAIRS = 200
-"""A host with at most so many pairs probes them all. Each takes an entry of the neighbour table at both ends,
-and all namespaces of a host share 1024 of these by default."""
 LOOPBACK = {ANY: "127.0.0.1", "::": "::1"}
 
 
@@ -51,20 +48,6 @@ class _Planned(NamedTuple):
 def identity(result: Result) -> tuple[str, str, str]:
     """The same in each round, for as long as the same containers run."""
     return result.kind, result.source_id, result.target_id
-
-
-def pair_up(sources: Sequence[Endpoint], targets: Sequence[Endpoint]) -> list[Pair]:
-    """The fewest pairs in which each source and each target occurs. An answer needs the FDB entries of both
-    ends, so these pairs use all entries that two hosts have for each other."""
-    count = max(len(sources), len(targets)) if sources and targets else 0
-    return [(sources[i % len(sources)], targets[i % len(targets)]) for i in range(count)]
-
-
-def by_network(endpoints: Iterable[Endpoint]) -> dict[str, list[Endpoint]]:
-    found: dict[str, list[Endpoint]] = {}
-    for endpoint in endpoints:
-        found.setdefault(endpoint.network_id, []).append(endpoint)
-    return found
 
 
 def stale_entries(survey: Survey, endpoints: Iterable[Endpoint]) -> Iterator[tuple[Pair, str]]:
@@ -89,11 +72,13 @@ class Rounds:
         self._outside = [host for host in settings.others if host.address]
         self._failing_since: dict[tuple[str, str, str], float] = {}
 
-    def run(self, survey: Survey, others: Mapping[str, Listing], more: Iterable[Result] = ()) -> list[Result]:
+    def run(
+        self, survey: Survey, others: Mapping[str, Listing], more: Iterable[Result] = (), briefly: str = ""
+    ) -> list[Result]:
         """Measure once, with listings that were just made. ``more`` are results of the caller, which also
-        count only if they last."""
+        count only if they last. ``briefly``: see `peer_pairs`."""
         started = time.monotonic()
-        planned = [one for one in self._plan(survey, others) if one.subject.kind in self._kinds]
+        planned = [one for one in self._plan(survey, others, briefly) if one.subject.kind in self._kinds]
         results = [(result, False) for result in more]
         for (subject, _, young), outcome in zip(planned, run([one.measurement for one in planned])):
             # The inventory's targets measure egress, too.
@@ -115,12 +100,14 @@ class Rounds:
         lasts = now - self._failing_since[identity(result)] >= GRACE_SECONDS
         return result._replace(state=FAILED if lasts and not young else SUSPECT)
 
-    def _plan(self, survey: Survey, others: Mapping[str, Listing]) -> Iterator[_Planned]:
+    def _plan(self, survey: Survey, others: Mapping[str, Listing], briefly: str) -> Iterator[_Planned]:
         own = survey.listing
         resolvers = {e.id: one.resolvers for one in survey.containers for e in one.endpoints}
-        stale = dict(stale_entries(survey, [e for one in (own, *others.values()) for e in one.endpoints]))
-        for kind in (PEERS, NAMES):
-            for source, to in self._pairs(kind, own, others.values(), stale if kind == NAMES else ()):
+        endpoints = {e.id: e for one in (*others.values(), own) for e in one.endpoints}
+        stale = dict(stale_entries(survey, endpoints.values()))
+        chosen = {PEERS: peer_pairs(own, others, briefly), NAMES: [*stale, *name_pairs(own, others.values())]}
+        for kind, pairs in chosen.items():
+            for source, to in self._with_failing(kind, pairs, endpoints):
                 subject = _aimed(_subject(kind, source), to)._replace(network=source.network)
                 measurement = (
                     reach(source, to)
@@ -134,25 +121,11 @@ class Rounds:
             yield from self._local_ports(container)
         yield from self._remote_ports(others)
 
-    def _pairs(self, kind: str, own: Listing, others: Iterable[Listing], more: Iterable[Pair]) -> list[Pair]:
-        everywhere = [[e for e in one.endpoints if kind == PEERS or e.name] for one in (own, *others)]
-        local, *remote = map(by_network, everywhere)
-        pairs = list(more)
-        for network, sources in by_network(own.endpoints).items():
-            found = [pair for host in remote for pair in pair_up(sources, host.get(network, ()))]
-            if kind == PEERS or not found:
-                near = local.get(network, [])
-                found += pair_up(sources, near[1:] + near[:1])
-            pairs += found
-        members = by_network(e for one in everywhere for e in one)
-        if kind == PEERS and sum(len(members[e.network_id]) - 1 for e in own.endpoints) <= ALL_PAIRS:
-            pairs += ((source, target) for source in own.endpoints for target in members[source.network_id])
-        # When containers come and go, the others pair up differently. A pair that fails has to stay.
-        mine, targets = {e.id: e for e in own.endpoints}, {e.id: e for one in everywhere for e in one}
-        for failing, source, target in self._failing_since:
-            if failing == kind and source in mine and target in targets:
-                pairs.append((mine[source], targets[target]))
-        return [(source, target) for source, target in dict.fromkeys(pairs) if source.id != target.id]
+    def _with_failing(self, kind: str, pairs: list[Pair], endpoints: Mapping[str, Endpoint]) -> list[Pair]:
+        """When containers come and go, the others pair up differently. A pair that fails has to stay."""
+        ends = ((endpoints.get(a), endpoints.get(b)) for its, a, b in self._failing_since if its == kind)
+        failing = [(source, to) for source, to in ends if source and to and (kind == PEERS or to.name)]
+        return [(source, to) for source, to in dict.fromkeys(pairs + failing) if source.id != to.id]
 
     def _egress(self, container: Container) -> Iterator[_Planned]:
         own = container.endpoints[0]

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+from collections import Counter
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from overweave.agent.measurements import resolve, run
+from overweave.agent.pairing import BRIEFLY, name_pairs, pair_up, peer_pairs
 from overweave.agent.records import (
     MOST_RECORDS,
     Accept,
@@ -20,7 +22,6 @@ from overweave.agent.records import (
     encode,
     parse,
 )
-from overweave.agent.rounds import pair_up
 from overweave.agent.sender import MOST_IN_ONE, MOST_NAMESPACES, Probe, batches
 from overweave.agent.survey import dns_name, host_entries, name_servers
 
@@ -68,6 +69,47 @@ def test_each_container_is_in_a_pair_and_there_are_no_more_pairs_than_needed(m, 
     pairs = pair_up(range(m), range(n))
     assert len(pairs) == (max(m, n) if m and n else 0)
     assert not pairs or ({a for a, _ in pairs}, {b for _, b in pairs}) == (set(range(m)), set(range(n)))
+
+
+def fleet(*counts):
+    """The listings of hosts with so many containers on one network."""
+    return [
+        Listing(tuple(WEB._replace(id=f"{host}.{n}", host=str(host)) for n in range(count)))
+        for host, count in enumerate(counts)
+    ]
+
+
+def after(listings, host):
+    ring = (listings[(host + step) % len(listings)] for step in range(1, min(11, len(listings))))
+    return {listing.endpoints[0].host: listing for listing in ring}
+
+
+@pytest.mark.parametrize("counts", [[50] * 30, [200, *[1] * 20], [120, 1] * 10, [4] * 12], ids=str)
+def test_all_containers_reach_and_are_reached_and_no_neighbour_table_overflows(counts):
+    listings = fleet(*counts)
+    pairs = [
+        pair for n, own in enumerate(listings) for pair in peer_pairs(own, after(listings, n), budget=256)
+    ]
+    far = [(a, b) for a, b in pairs if a.host != b.host]
+    assert {a for a, _ in far} == {b for _, b in far} == {e for one in listings for e in one.endpoints}
+    entries = Counter(a.host for a, _ in {*pairs, *((b, a) for a, b in pairs)})
+    assert max(entries.values()) <= 3 * 256
+
+
+def test_a_few_containers_probe_all_pairs_but_only_some_on_a_host_that_has_its_turn():
+    own, *_ = listings = fleet(5, 5, 5)
+    assert len({(a, b) for a, b in peer_pairs(own, after(listings, 0)) if a != b}) == 5 * 14
+    own, *_ = listings = fleet(50, 50, 50)
+    assert Counter(b.host for _, b in peer_pairs(own, after(listings, 0), "2", 256)) == {
+        "0": 50,
+        "1": 50,
+        "2": BRIEFLY,
+    }
+
+
+def test_a_network_on_one_host_resolves_its_own_names():
+    (own,) = fleet(2)
+    assert name_pairs(own, []) == [own.endpoints, own.endpoints[::-1]]
 
 
 def test_batches_keep_their_limits_and_lose_no_probe():
