@@ -27,6 +27,8 @@ CHANGES = {
 }
 """Of a running container, with Docker's command. A replacement has the same name."""
 ADDRESS = "--format={{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
+WARM_UP = 1 / 6
+"""The share of the time in which the containers reach their usual number."""
 MOST_GROWTH = 1.0
 """Megabytes. Python's allocator takes memory in steps of this size."""
 
@@ -49,7 +51,9 @@ def main(words: Sequence[str]) -> int:
             changing = [pool.submit(_change, workload, h, wanted.seed, wanted.pause, done) for h in hosts]
             changing.append(pool.submit(_move, workload, wanted.seed, 4 * wanted.pause, done))
             try:
-                statuses = _check(workload, wanted.minutes * 60, wanted.check_every)
+                statuses = _check(workload, began, wanted.minutes * 60 * WARM_UP, wanted.check_every)
+                warm = [usage(host) for host in hosts]
+                statuses += _check(workload, began, wanted.minutes * 60, wanted.check_every)
             finally:
                 done.set()
         changes = sum((one.result() for one in changing), Counter[str]())
@@ -59,27 +63,29 @@ def main(words: Sequence[str]) -> int:
         print(f"{at - began:7.1f} s  {name}: {line}")
     kinds = ", ".join(f"{count} {kind}" for kind, count in changes.most_common())
     print(f"\n{changes.total()} changes on {len(hosts)} hosts in {seconds / 60:.1f} minutes: {kinds}")
-    ends = list(zip(before, after, strict=True))
-    for host, (first, last) in zip(hosts, ends, strict=True):
-        share = 100 * (last.seconds - first.seconds) / seconds
-        print(f"{host.name}: {first.megabytes:.1f} MB, then {last.megabytes:.1f} MB; {share:.2f} % of a core")
+    ends = list(zip(before, warm, after, strict=True))
+    for host, (first, second, last) in zip(hosts, ends, strict=True):
+        memory = "{:.1f} MB, {:.1f} after warming up, {:.1f} at the end"
+        memory = memory.format(first.megabytes, second.megabytes, last.megabytes)
+        print(f"{host.name}: {memory}; {100 * (last.seconds - first.seconds) / seconds:.2f} % of a core")
+    growth = max(last.megabytes - second.megabytes for _, second, last in ends)
     return conclude(
         Target("monitors turned red", 0, "times", sum(line.startswith("NOT healthy") for *_, line in lines)),
-        Target("monitors restarted", 0, "times", sum(first.pid != last.pid for first, last in ends)),
+        Target("monitors restarted", 0, "times", sum(first.pid != last.pid for first, _, last in ends)),
         Target(f"check was red, in {len(statuses)} runs", 0, "times", sum(map(bool, statuses))),
-        Target("a monitor grew by", MOST_GROWTH, "MB", max(b.megabytes - a.megabytes for a, b in ends)),
+        Target("after warming up, a monitor grew by", MOST_GROWTH, "MB", growth),
     )
 
 
-def _check(workload: Workload, seconds: float, pause: float) -> list[int]:
-    """Run `check` now and then for so long. Returns its exit codes."""
-    began, statuses = time.monotonic(), []
-    while (left := began + seconds - time.monotonic()) > 0:
+def _check(workload: Workload, began: float, seconds: float, pause: float) -> list[int]:
+    """The exit codes of `check`, run now and then until so many ``seconds`` after the churn ``began``."""
+    statuses = []
+    while (left := began + seconds - time.time()) > 0:
         time.sleep(min(pause, left))
         ended = workload.fab("check")
         statuses.append(ended.status)
         said = last_words(ended) if ended.status else ended.out.splitlines()[-1]
-        print(f"{time.monotonic() - began:7.1f} s  check: {said}", flush=True)
+        print(f"{time.time() - began:7.1f} s  check: {said}", flush=True)
     return statuses
 
 

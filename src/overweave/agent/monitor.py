@@ -6,6 +6,7 @@ One thread measures. Two more answer Prometheus and the other monitors, so that 
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 import signal
 import socket
@@ -61,10 +62,13 @@ class Monitor:
             threading.Thread(target=loop.run, daemon=True).start()
         self._output.start()
         _notify("READY=1")
+        gc.freeze()
         try:
             while True:
                 pause = self._prober.measure(*self._ask(*self._prober.begin()))
                 _notify("WATCHDOG=1")
+                # A round leaves its packets in cycles, which Python would collect only after many rounds.
+                gc.collect()
                 time.sleep(pause)
         finally:
             self._output.stop()

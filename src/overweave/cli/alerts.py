@@ -14,8 +14,8 @@ def alert_rules(c: FleetContext) -> None:
     """
     Print alert rules for Prometheus.
 
-    They fit the monitors, whether Prometheus scrapes them or their textfiles, and `fab check --prometheus`
-    from cron. Needs no hosts.
+    They fit the monitors, whether Prometheus scrapes them or their textfiles, and the file that `fab check`
+    writes from cron. Needs no hosts.
 
     Example: fab alert-rules > /etc/prometheus/overweave.yml
     """
