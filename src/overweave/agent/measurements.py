@@ -113,6 +113,9 @@ def _look_up(
 ) -> Generator[Sequence[Probe], Sequence[Answer], tuple[str, Answer]]:
     for resolver in resolvers:
         (answer,) = yield [Probe(namespace, resolver, RESOLVER[1], name)]
+        if not answer.kind:
+            # The engine answers, not a kernel, and it may be busy. The C library would wait for 5 s, twice.
+            (answer,) = yield [Probe(namespace, resolver, RESOLVER[1], name)]
         if answer.error not in ASK_THE_NEXT:
             break
     return resolver, answer

@@ -28,8 +28,8 @@ from .syn_watch import RUN_BITS
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-TRIES = (0.0, 0.2, 0.5)
-"""When a probe is sent, as shares of the time that it waits."""
+WAITS = (0.2, 0.3, 0.5)
+"""After each try of a probe, as shares of the time that it waits."""
 SECONDS = 1.5
 REPLY = "reply"
 IP_MTU, TRUNCATED = 14, 2
@@ -141,9 +141,7 @@ class _Batch:
         for path, family in {(path, family_of(p.address)) for p in self._answers for path in p.watch}:
             with contextlib.suppress(OSError), inside(path):
                 self._watchers.append((path, self._keep(watcher(family, self._run))))
-        for share in TRIES:
-            self._loop.after(share * seconds, self._send)
-        self._loop.after(seconds, self._loop.stop)
+        self._send([share * seconds for share in WAITS])
         self._loop.run()
         for path, sock in self._watchers:
             for number, port in arrivals(sock, self._run).items():
@@ -154,12 +152,14 @@ class _Batch:
         sock.setblocking(False)
         return self._sockets.enter_context(sock)
 
-    def _send(self) -> None:
+    def _send(self, waits: list[float]) -> None:
+        """Each wait begins when all is sent. On a busy host, sending alone may take as long as the waits."""
         for probe, transmit in list(self._unanswered.items()):
             try:
                 transmit()
             except OSError as e:
                 self._answers[probe].error = _why(e)
+        self._loop.after(waits[0], partial(self._send, waits[1:]) if waits[1:] else self._loop.stop)
         if not self._unanswered:
             self._loop.stop()
 
