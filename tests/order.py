@@ -14,7 +14,10 @@ MIXED = (
 )
 """Files that have tests on clean hosts and on deployed ones. The latter come last, and share a deployment."""
 CHAINS = (
-    (CURRENT_ID, "scenarios preflight_hosts preflight_pairs take_back access monitor watch nodes swarm"),
+    (
+        CURRENT_ID,
+        "scenarios preflight_hosts preflight_pairs take_back access monitor alerts watch nodes swarm",
+    ),
     (
         CURRENT_ID,
         "audit hostile lock silent_hosts bench root_cause trace proof egress tune tunnel_move diagnosis "

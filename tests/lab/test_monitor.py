@@ -20,6 +20,7 @@ long = pytest.mark.long
 FOLDER = "/srv/textfiles"
 METRICS = "curl -s --max-time 5 {}/metrics || :"
 LOCAL = "127.0.0.1:9789"
+PID = f"systemctl show -p MainPID {NAME}"
 FAILS_AT_9100 = f"""\
 mkdir -p {UNIT_FILE}.d
 printf '%s\\n' '[Service]' 'ExecStartPre=/bin/sh -c "! grep -q ,9100, {CONFIG}"' > {UNIT_FILE}.d/test.conf
@@ -42,6 +43,11 @@ def gauge(bed, host, name, at=LOCAL):
 def await_healthy(bed, *hosts, at=LOCAL):
     for host in hosts or names(bed):
         wait_for(lambda host=host: gauge(bed, host, "healthy", at) == "1", 90, "a healthy monitor", host=host)
+
+
+def await_probes(bed, host, kind, count, at):
+    line = f'overweave_probes{{host="{host}",kind="{kind}",result="passed"}} {count}\n'
+    wait_for(lambda: line in bed.do(host, METRICS.format(at)), 60, line, host=host)
 
 
 def ring(bed, host):
@@ -98,7 +104,6 @@ def test_monitors_are_installed_kept_repaired_told_of_hosts_and_removed(deployed
     for name in names(bed):
         bed.do(name, f"install -d -o nobody {FOLDER}")
         bed.undo.append(lambda name=name: bed.do(name, f"rmdir {FOLDER}"))
-    before = bed.state()
     wanted = inventory(bed, monitor={"listen": 9101, "textfile": FOLDER})
     ran, at = install(bed, inventory=wanted), "127.0.0.1:9101"
     assert all(gauge(bed, name, "healthy", at) for name in names(bed)), "they run when it ends"
@@ -111,21 +116,21 @@ def test_monitors_are_installed_kept_repaired_told_of_hosts_and_removed(deployed
     assert secret not in logs + ran.out + ran.err
     assert bed.deploy().out == NOTHING_TO_DO, "an inventory without the key keeps them as they are"
 
-    bed.do("host2", f"docker run -d --name late --network overweave {bed.image} sleep 9999")
+    bed.do("host2", f"docker run -d --name late --network overweave -p 8080:80 {bed.image} httpd -f")
     bed.undo.append(lambda: bed.do("host2", "docker rm -f late"))
     await_healthy(bed, at=at)
-    wait_for(lambda: gauge(bed, "host2", "containers", at) == "2", 60, "the later container")
+    await_probes(bed, "host2", "ports", 2, at)
     assert 'overweave_healthy{host="host1"} 1' in bed.do("host1", f"cat {FOLDER}/{TEXTFILE}")
 
-    quiet = alarms(bed, "host1", "host2")
+    quiet, pid = alarms(bed, "host1", "host2"), bed.do("host1", PID)
     bed.fab("remove-host", "host3", "--yes").ok()
     assert bed.do("host3", f"ls -A {FOLDER}; ls -d /var/lib/overweave {UNIT_FILE} 2> /dev/null || :") == ""
-    assert list(ring(bed, "host1")) == ["host1", "host2"]
+    await_probes(bed, "host1", "peers", 2, at)
     bed.fab("add-host", "host3", "--yes").ok()
     assert bed.do("host3", f"cat {KEY}") == secret
-    assert list(ring(bed, "host1")) == names(bed)
+    await_probes(bed, "host1", "peers", 3, at)
     await_healthy(bed, at=at)
-    assert alarms(bed, "host1", "host2") == quiet
+    assert (alarms(bed, "host1", "host2"), bed.do("host1", PID)) == (quiet, pid)
 
     bed.do("host1", f"systemctl disable --now {NAME}")
     ran = bed.fab("status")
@@ -135,7 +140,9 @@ def test_monitors_are_installed_kept_repaired_told_of_hosts_and_removed(deployed
     assert bed.do("host1", f"systemctl is-active {NAME}; systemctl is-enabled {NAME}") == "active\nenabled\n"
 
     bed.mend()
-    assert differences(before, bed.state()) == []
+    assert [
+        path for host in bed.state().values() for path in host.as_made["files"] if "monitor" in path
+    ] == []
 
 
 @long

@@ -44,8 +44,9 @@ class Config(NamedTuple):
 
 
 class Monitor:
-    def __init__(self, config: Config, key: bytes, folder: str) -> None:
-        self._config, self._key = config, key
+    def __init__(self, config_path: str, key: bytes, folder: str) -> None:
+        self._config_path, self._key, self._written = config_path, key, 0
+        self._config = config = _read(config_path)
         self._host = config.settings.host
         self._surveys = Surveys(self._host)
         textfile = config.textfile and os.path.join(config.textfile, TEXTFILE)
@@ -65,6 +66,7 @@ class Monitor:
         gc.freeze()
         try:
             while True:
+                self._follow_settings()
                 pause = self._prober.measure(*self._ask(*self._prober.begin()))
                 _notify("WATCHDOG=1")
                 # A round leaves its packets in cycles, which Python would collect only after many rounds.
@@ -72,6 +74,12 @@ class Monitor:
                 time.sleep(pause)
         finally:
             self._output.stop()
+
+    def _follow_settings(self) -> None:
+        """Hosts come and go without a restart, which would leave a gap in the verdict."""
+        if (written := os.stat(self._config_path).st_ctime_ns) != self._written:
+            self._written = written
+            self._prober.use(_read(self._config_path).settings)
 
     def _ask(self, hosts: Sequence[Host], seconds: int) -> tuple[dict[str, Listing], list[Result]]:
         """The listings of other hosts, and a result for each. A host reports a dead engine itself."""
@@ -116,6 +124,12 @@ def http(body: Callable[[], str], request: bytes) -> bytes | None:
     return f"{head}Content-Length: {len(data)}\r\nConnection: close\r\n\r\n".encode() + data
 
 
+def _read(path: str) -> Config:
+    with open(path, "rb") as file:
+        settings, *rest = parse(file.read())
+    return Config(Settings.decode(settings), *rest)
+
+
 def _listen(loop: Loop, address: str, port: int, answer: Callable[[bytes], bytes | None]) -> None:
     try:
         Server(loop, address, port, answer)
@@ -140,8 +154,8 @@ def main(config_path: str, key_path: str, folder: str) -> None:
 
     threading.excepthook = crash
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-    with open(config_path, "rb") as file, open(key_path, "rb") as key_file:
-        (settings, *rest), key = parse(file.read()), key_file.read().strip()
+    with open(key_path, "rb") as file:
+        key = file.read().strip()
     if len(key) < LEAST_KEY_BYTES:
         raise SystemExit(f"the key in {key_path} is too short: delete it, and run `overweave deploy-overlay`")
-    Monitor(Config(Settings.decode(settings), *rest), key, folder).run()
+    Monitor(config_path, key, folder).run()

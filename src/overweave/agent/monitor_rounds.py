@@ -30,6 +30,11 @@ class Prober:
         self._rounds, self._neighbours = Rounds(settings), Neighbours(settings.others)
         self._started = 0.0
 
+    def use(self, settings: Settings) -> None:
+        """From the next round on."""
+        self._rounds.use(settings)
+        self._neighbours = Neighbours(settings.others)
+
     def begin(self) -> tuple[list[Host], int]:
         """The hosts whose listings this round needs, and the greatest age of these in seconds."""
         self._started = time.monotonic()

@@ -68,9 +68,13 @@ def stale_entries(survey: Survey, endpoints: Iterable[Endpoint]) -> Iterator[tup
 
 class Rounds:
     def __init__(self, settings: Settings, kinds: Collection[str] = KINDS) -> None:
-        self._settings, self._kinds, self._proxies = settings, kinds, Proxies()
-        self._outside = [host for host in settings.others if host.address]
+        self._kinds, self._proxies = kinds, Proxies()
         self._failing_since: dict[tuple[str, str, str], float] = {}
+        self.use(settings)
+
+    def use(self, settings: Settings) -> None:
+        """From the next round on. What fails goes on to count."""
+        self._settings, self._outside = settings, [host for host in settings.others if host.address]
 
     def run(
         self, survey: Survey, others: Mapping[str, Listing], more: Iterable[Result] = (), briefly: str = ""

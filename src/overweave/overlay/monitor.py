@@ -126,29 +126,31 @@ def update(facts: FleetFacts) -> Plan:
             why = "the monitors know each other by this key"
             steps.append(WriteSecret(name, why, KEY, monitor.key, installed.has_key_file, new_folder=True))
         wanted = settings._replace(targets=known.targets, accepts=known.accepts) if known else settings
-        run = _run(monitor, installed, wanted, addresses[name])
+        run = _run(name, monitor, installed, wanted, addresses[name])
         steps += [run] if run.files or installed.key != monitor.key else start(name, installed)
     return make_plan(Stage("new monitors", tuple(new)), Stage("monitors", tuple(others)))
 
 
 def readdress(facts: FleetFacts, *, leaves_tunnel: bool = False) -> Plan:
     """The plan that tells the monitors of the hosts' addresses, and changes nothing else of them."""
-    if not _installed_settings(facts):
-        return Plan()
-    wanted = _settings(facts, leaves_tunnel=leaves_tunnel)
-    return _with_hosts(facts, {name: settings.hosts for name, settings in wanted.items()})
+    known = _installed_settings(facts)
+    now = _settings(facts, leaves_tunnel=leaves_tunnel) if known else {}
+    wanted = {name: known[name]._replace(host=name, hosts=now[name].hosts) for name in known if name in now}
+    return _with_settings(facts, wanted)
 
 
 def forget(facts: FleetFacts, name: str, address: str) -> Plan:
     """The plan that lets the monitors forget a host, by its name or its address, and then removes its own."""
     staying = {*facts.fleet.names} - {name}
 
-    def stays(host: Host) -> bool:
-        at = address and address in (host.address, host.inner_address)
-        return host.name in staying or not (host.name == name or at)
+    def is_gone(host: Host) -> bool:
+        at = bool(address) and address in (host.address, host.inner_address)
+        return host.name not in staying and (host.name == name or at)
 
-    known = _installed_settings(facts)
-    plan = _with_hosts(facts, {n: tuple(filter(stays, known[n].hosts)) for n in known if n != name})
+    def without(known: Settings) -> Settings:
+        return known._replace(hosts=tuple(h for h in known.hosts if h.name == known.host or not is_gone(h)))
+
+    plan = _with_settings(facts, {n: without(s) for n, s in _installed_settings(facts).items() if n != name})
     return Plan(plan.stages + remove(facts, {name} & {*facts.fleet.names}, "the host leaves").stages)
 
 
@@ -177,22 +179,22 @@ def _settings(facts: FleetFacts, *, leaves_tunnel: bool = False) -> dict[str, Se
     return {name: own._replace(hosts=tuple(sorted((*own.hosts, *unnamed)))) for name, own in wanted.items()}
 
 
-def _with_hosts(facts: FleetFacts, hosts: Mapping[str, tuple[Host, ...]]) -> Plan:
-    """Each monitor keeps its options and what it checks, and one that does not run is not started."""
+def _with_settings(facts: FleetFacts, wanted: Mapping[str, Settings]) -> Plan:
+    """Each monitor keeps its options, and one that does not run is not started."""
     steps = []
-    for name, known in _installed_settings(facts).items():
+    for name, settings in wanted.items():
         installed = facts.hosts[name].monitor
-        if (options := installed.options) and name in hosts and hosts[name] != known.hosts:
-            settings = known._replace(host=name, hosts=hosts[name])
+        if (options := installed.options) and settings != installed.settings:
             own = settings.own.address or settings.own.inner_address
-            run = _run(
-                options, installed, settings, own if options.address == OWN_ADDRESS else options.address
-            )
-            steps.append(replace(run, why=CHANGES[CONFIG], starts=installed.runs))
+            address = own if options.address == OWN_ADDRESS else options.address
+            run = _run(name, options, installed, settings, address)
+            steps.append(replace(run, why=CHANGES[CONFIG], starts=run.starts and installed.runs))
     return make_plan(Stage("monitors", tuple(steps)))
 
 
-def _run(monitor: Monitor, installed: MonitorFacts, settings: Settings, address: str) -> RunMonitor:
+def _run(
+    host: str, monitor: Monitor, installed: MonitorFacts, settings: Settings, address: str
+) -> RunMonitor:
     """The step that writes the files which differ."""
     from overweave.agent.monitor import Config
 
@@ -209,8 +211,17 @@ def _run(monitor: Monitor, installed: MonitorFacts, settings: Settings, address:
         if hashlib.sha256(text.encode()).hexdigest() != installed.digests.get(path)
     }
     why = next((CHANGES[path] for path in CHANGES if path in files), "it differs from what is wanted")
+    # A monitor reads its settings before each round, but opens its ports and reads the key only once.
+    in_place = (
+        files.keys() == {CONFIG}
+        and installed.runs
+        and installed.enabled
+        and monitor.key in (None, installed.key)
+        and installed.settings is not None
+        and installed.settings.own == settings.own
+    )
     return RunMonitor(
-        settings.host,
+        host,
         why if installed.there else "it keeps probing the containers' network",
         files,
         f"[{address}]:{monitor.port}" if is_ipv6(address) else f"{address}:{monitor.port}",
@@ -218,6 +229,7 @@ def _run(monitor: Monitor, installed: MonitorFacts, settings: Settings, address:
         installed.runs,
         _textfile(monitor),
         _textfile(installed.options),
+        starts=not in_place,
     )
 
 

@@ -89,6 +89,13 @@ def test_a_host_that_leaves_is_forgotten_first_and_a_stopped_monitor_stays_so(si
     assert not monitor.forget(site.facts(), "host3", "")
 
 
+def test_a_host_is_forgotten_by_monitors_that_know_all_by_other_names(site):
+    for box in site.boxes.values():
+        box.monitor_files[CONFIG] = box.monitor_files[CONFIG].replace('"host', '"web')
+    site.carry_out(monitor.forget(site.facts(), "host3", "10.0.0.13"))
+    assert ring(site, "host1") == ["web1", "web2"]
+
+
 def test_a_dead_host_is_forgotten_by_its_address(site):
     only(site, "host1", "host2")
     site.carry_out(monitor.forget(site.facts(), "10.0.0.13", "10.0.0.13"))
@@ -104,7 +111,9 @@ def test_adding_a_host_updates_the_other_monitors_but_installs_none_there(site):
 
 
 @pytest.mark.parametrize("path", [CONFIG, OPTIONS, KEY])
-@pytest.mark.parametrize("text", ["[", "[]", "{}", "null", '{"address": 1}', "[[1, 2, 3, 4]]"])
+@pytest.mark.parametrize(
+    "text", ["[", "[]", "{}", "null", '{"address": 1}', "[[1, 2, 3, 4]]", '[["x", [], [], []]]']
+)
 def test_a_damaged_file_is_written_again(site, path, text):
     site.wanted = site.wanted | {"monitor": None}
     sound = dict(site.boxes["host1"].monitor_files)

@@ -25,8 +25,8 @@ def running(live: Live, places: Places) -> Iterator[Fault]:
         installed = live.facts.hosts[name].monitor
         steps = tuple(start(name, installed))
         if not installed.there:
-            seen = "it has no monitor"
-            yield Fault(warning("monitor.installed", seen, matters=UNWATCHED, fix=DEPLOY, host=name))
+            seen, matters = "it has no monitor", "nobody watches its containers"
+            yield Fault(warning("monitor.installed", seen, matters=matters, fix=DEPLOY, host=name))
         elif lost := [path for path in FILES if path not in installed.digests]:
             seen = f"its monitor lacks {some(lost)}"
             yield Fault(error("monitor.installed", seen, matters=UNWATCHED, fix=DEPLOY, host=name))

@@ -66,9 +66,10 @@ def _options(text: str) -> Monitor | None:
 
 def _settings(text: str) -> Settings | None:
     try:
-        return Settings.decode(parse(text)[0])
+        settings = Settings.decode(parse(text)[0])
     except (ValueError, TypeError, LookupError):
         return None
+    return settings if any(host.name == settings.host for host in settings.hosts) else None
 
 
 # A host without a monitor starts no process for these.

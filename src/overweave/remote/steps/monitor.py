@@ -68,6 +68,8 @@ class RunMonitor(HostStep):
     starts: bool = True
 
     def __str__(self) -> str:
+        if not self.starts:
+            return f"update {UNIT}, without a restart"
         return f"{'update' if self.there else 'install'} {UNIT}, with its metrics at {self.listens}"
 
     def run(self, context: StepContext) -> None:
