@@ -16,7 +16,8 @@ MIXED = (
 CHAINS = (
     (
         CURRENT_ID,
-        "scenarios preflight_hosts preflight_pairs take_back access monitor alerts watch nodes swarm",
+        "scenarios preflight_hosts preflight_pairs take_back access monitor alerts watch "
+        "campaign nodes swarm",
     ),
     (
         CURRENT_ID,

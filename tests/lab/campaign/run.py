@@ -1,0 +1,147 @@
+"""Makes each change, asks `fab check` and the independent probe, and takes the change back."""
+
+from __future__ import annotations
+
+import json
+import random
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from shlex import quote
+from string import Template
+from typing import Any
+
+from tests.lab.campaign import state, truth
+from tests.lab.campaign.faults import Fault
+from tests.lab.campaign.site import Site, Spot
+
+from overweave.core.errors import DeadlineExceeded
+from overweave.lab.waiting import wait_for
+
+BY_PROBE = "probe only"
+"""The message of a failed probe names the cause. That does not count for the share."""
+HEAL_SECONDS = 120
+"""Hosts that were cut off from each other have to find each other's gossip again."""
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """``broken`` are the kinds of trials that failed. ``cause`` is the fault's pattern for this spot."""
+
+    fault: Fault
+    spot: Spot
+    broken: tuple[str, ...]
+    report: dict[str, Any]
+    cause: str
+
+    @property
+    def red(self) -> bool:
+        return not self.report["healthy"]
+
+    @property
+    def right(self) -> bool:
+        intended = self.fault.own_firewall and self.broken == (truth.REMOTE_PORT,)
+        return self.red == (bool(self.broken) and not intended)
+
+    @property
+    def checks(self) -> list[str]:
+        """Those of the probes that failed; without one, those of the errors."""
+        errors = [finding for finding in self.report["findings"] if finding["severity"] == "error"]
+        return sorted({one["check"] for one in self.report["failures"] or errors})
+
+    @property
+    def named(self) -> str:
+        """The part of the report that names the cause, "" for none. A remedy that guesses does not count."""
+        failures = self.report["failures"]
+        parts = {
+            "cause": [failure["cause"]["seen"] for failure in failures if failure["cause"]],
+            "finding": [finding["seen"] for finding in self.report["findings"]],
+            "difference": [line for failure in failures for line in failure["differences"]],
+            BY_PROBE: [probe["problem"] for failure in failures for probe in failure["probes"]],
+        }
+        found = (part for part, lines in parts.items() if any(re.search(self.cause, x) for x in lines))
+        return next(found, "") if self.cause else ""
+
+
+def campaign(site: Site, faults: Iterable[Fault], seed: int) -> Iterator[Outcome]:
+    """The seed picks the order, and the spot of each fault whatever others are chosen. A fault for a place
+    that the backend lacks is left out."""
+    order = list(faults)
+    random.Random(seed).shuffle(order)
+    _until_healthy(site, "the start")
+    for fault in order:
+        spot = site.pick(random.Random(f"{seed} {fault.name}"))
+        if fault.place in (namespaces := site.namespaces(spot)):
+            yield _try(site, fault, spot, namespaces)
+            _until_healthy(site, fault.name)
+
+
+def _try(site: Site, fault: Fault, spot: Spot, namespaces: dict[str, str]) -> Outcome:
+    variables = site.variables(spot, namespaces)
+    assignments = " ".join(f"{name}={quote(value)}" for name, value in variables.items())
+
+    def shell(script: str) -> str:
+        inside = f"nsenter --net={namespaces[fault.place]}"
+        return site.bed.do(spot.app.host, f"{assignments} {inside} sh -euc {quote(script)}")
+
+    before = state.read(shell)
+    try:
+        shell(fault.script)
+        site.forget()
+        with ThreadPoolExecutor(1) as pool:
+            probing = pool.submit(truth.broken, site)
+            ran = site.bed.fab("check", "--json", inventory=site.inventory)
+    finally:
+        shell(fault.undo)
+        state.restore(shell, before)
+        site.forget()
+    assert ran.out, f"{fault.name}: {ran.err}"
+    (site.bed.folder / f"{re.sub(r'[^A-Za-z0-9]+', '-', fault.name)}.json").write_text(ran.out)
+    report = json.loads(ran.out)
+    assert ran.status == (0 if report["healthy"] else 1), f"{fault.name}: {ran.err}"
+    cause = Template(fault.cause).substitute({name: re.escape(value) for name, value in variables.items()})
+    return Outcome(fault, spot, tuple(sorted({trial.kind for trial in probing.result()})), report, cause)
+
+
+def _until_healthy(site: Site, after: str) -> None:
+    with suppress(DeadlineExceeded):
+        wait_for(lambda: not truth.broken(site), HEAL_SECONDS, "a healthy fleet")
+        return
+    assert not truth.broken(site), f"after {after}"
+
+
+def row(one: Outcome) -> tuple[str, ...]:
+    fault, verdict = one.fault, "red" if one.red else "green"
+    return (
+        fault.name,
+        fault.kind,
+        f"{fault.place} of {one.spot.app.name}",
+        ", ".join(one.broken) or "nothing",
+        verdict if one.right else f"FALSE {verdict.upper()}",
+        " ".join(one.checks) or "-",
+        (one.named or "NO") if one.broken else "-",
+        f"{one.report['seconds']:.0f}",
+    )
+
+
+def table(outcomes: Sequence[Outcome]) -> str:
+    head = ("change", "kind", "where", "really broken", "verdict", "check", "cause named", "s")
+    rows = [head, *map(row, sorted(outcomes, key=lambda one: (not one.broken, one.fault.kind)))]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    broke = [one for one in outcomes if one.broken]
+    named, wrong = (
+        [one for one in broke if one.named not in ("", BY_PROBE)],
+        [one for one in outcomes if not one.right],
+    )
+    return "\n".join(
+        (
+            *("  ".join(map(str.ljust, cells, widths)).rstrip() for cells in rows),
+            f"{len(broke)} changes broke something, {len(outcomes) - len(broke)} nothing",
+            f"false green: {sum(not one.red for one in wrong)}, false red: {sum(one.red for one in wrong)}",
+            *(f"known limit: {one.fault.name}: {one.fault.limit}" for one in wrong if one.fault.limit),
+            f"cause named: {len(named)} of {len(broke)} ({len(named) / max(len(broke), 1):.0%}),"
+            f" {sum(one.named == 'difference' for one in named)} of them only as a difference",
+        )
+    )

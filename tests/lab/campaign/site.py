@@ -1,0 +1,209 @@
+"""A user's containers on two overlays, and the places where a fault can be put."""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+import random
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from shlex import quote
+from typing import TypeVar
+
+from tests.lab.bed import Bed
+from tests.lab.campaign.faults import CONTAINER, HOST, OVERLAY
+
+NETWORKS = FIRST, SECOND = "overweave", "campaign"
+ROLES = {"web": ((FIRST,), 8080), "db": ((SECOND,), 8081), "api": (NETWORKS, 8082)}
+"""Each host has one container of each role, with these networks and this published port."""
+OUTSIDE_PORT = 8000
+"""Each host serves HTTP here itself: it is the outside for the containers of the others."""
+LABEL, PID_FILE = "campaign", "/run/campaign.pid"
+SERVER = (
+    "mkdir /$0; cd /$0; echo $0 > name; (head -c 100000 /dev/zero; echo; echo $0) > large;"
+    " exec httpd -f -p $1"
+)
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Interface:
+    name: str
+    address: ipaddress.IPv4Interface
+    mac: str
+    mtu: int
+    peer_index: int
+
+
+@dataclass(frozen=True)
+class App:
+    """``interfaces`` has one for each network. ``outward`` has the default route, through ``gateway``."""
+
+    name: str
+    host: str
+    port: int
+    pid: int
+    interfaces: dict[str, Interface]
+    outward: Interface
+    gateway: str
+    resolv_conf: str
+    hosts_file: str
+
+
+@dataclass(frozen=True)
+class Spot:
+    """Where a fault is put: at ``app`` on a network. ``peer`` is on another host, ``neighbour`` not."""
+
+    network: str
+    app: App
+    peer: App
+    neighbour: App
+
+
+def each(work: Callable[[str], T], hosts: Iterable[str]) -> list[T]:
+    with ThreadPoolExecutor() as pool:
+        return list(pool.map(work, hosts))
+
+
+class Site:
+    def __init__(self, bed: Bed, inventory: Path) -> None:
+        self.bed, self.inventory = bed, inventory
+        self.hosts = {host.name: str(host.address) for host in bed.hosts}
+        self.apps = [self._app(host, role) for host in self.hosts for role in ROLES]
+
+    def _app(self, host: str, role: str) -> App:
+        name = f"{role}-{host}"
+        with closing(self.bed.at(host)) as engine:
+            raw = engine.inspect_container(name)
+        pid = raw["State"]["Pid"]
+        links, (default,) = (
+            self._ip(host, f"/proc/{pid}/ns/net", words) for words in ("address", "route show default")
+        )
+        by_address = {
+            at["local"]: Interface(
+                link["ifname"],
+                ipaddress.IPv4Interface((at["local"], at["prefixlen"])),
+                link["address"],
+                link["mtu"],
+                link.get("link_index", 0),
+            )
+            for link in links
+            for at in link["addr_info"]
+            if at["family"] == "inet"
+        }
+        joined = raw["NetworkSettings"]["Networks"]
+        return App(
+            name,
+            host,
+            ROLES[role][1],
+            pid,
+            {network: by_address[joined[network]["IPAddress"]] for network in ROLES[role][0]},
+            next(interface for interface in by_address.values() if interface.name == default["dev"]),
+            default["gateway"],
+            raw["ResolvConfPath"],
+            raw["HostsPath"],
+        )
+
+    def _ip(self, host: str, namespace: str, words: str) -> list[dict]:
+        return json.loads(self.bed.do(host, f"nsenter --net={namespace} ip -json -details {words}"))
+
+    def pick(self, chance: random.Random) -> Spot:
+        network = chance.choice(NETWORKS)
+        members = [app for app in self.apps if network in app.interfaces]
+        app = chance.choice(members)
+        peer = chance.choice([other for other in members if other.host != app.host])
+        return Spot(network, app, peer, next(o for o in members if o.host == app.host and o is not app))
+
+    def namespaces(self, spot: Spot) -> dict[str, str]:
+        """The path of each place. Only a backend with VXLAN has a namespace for the overlay."""
+        with closing(self.bed.at(spot.app.host)) as engine:
+            network = engine.inspect_network(spot.network)["Id"]
+        found = self.bed.do(spot.app.host, f"find /run/docker/netns -name '*-{network[:8]}*'").split()
+        places = {HOST: "/proc/1/ns/net", CONTAINER: f"/proc/{spot.app.pid}/ns/net"}
+        return places | ({OVERLAY: found[0]} if found else {})
+
+    def variables(self, spot: Spot, namespaces: dict[str, str]) -> dict[str, str]:
+        app, peer = spot.app, spot.peer
+        own, theirs = app.interfaces[spot.network], peer.interfaces[spot.network]
+        third = next(host for host in self.hosts if host not in (app.host, peer.host))
+        links = self._ip(app.host, namespaces[HOST], "address")
+        by_address = {at["local"]: link for link in links for at in link["addr_info"]}
+        found = {
+            "interface": own.name,
+            "address": own.address.ip,
+            "prefix": own.address.network.prefixlen,
+            "subnet": own.address.network,
+            "subnet_start": str(own.address.ip).rpartition(".")[0],
+            "mac": own.mac,
+            "mtu": own.mtu,
+            "outward": app.outward.name,
+            "outer": app.outward.address.ip,
+            "port": app.port,
+            "resolv_conf": app.resolv_conf,
+            "hosts_file": app.hosts_file,
+            "gateway": app.gateway,
+            "gateway_prefix": app.outward.address.network.prefixlen,
+            "gateway_mac": by_address[app.gateway]["address"],
+            "bridge": by_address[app.gateway]["ifname"],
+            "host_veth": next(x["ifname"] for x in links if x["ifindex"] == app.outward.peer_index),
+            "host": self.hosts[app.host],
+            "uplink": by_address[self.hosts[app.host]]["ifname"],
+            "outside_port": OUTSIDE_PORT,
+            "neighbour_address": spot.neighbour.interfaces[spot.network].address.ip,
+            "neighbour_outer": spot.neighbour.outward.address.ip,
+            "peer": peer.name,
+            "peer_address": theirs.address.ip,
+            "peer_mac": theirs.mac,
+            "peer_host": self.hosts[peer.host],
+            "third_name": third,
+            "third_host": self.hosts[third],
+        }
+        for link in self._ip(app.host, namespaces[OVERLAY], "link") if OVERLAY in namespaces else ():
+            if link.get("linkinfo", {}).get("info_kind") == "vxlan":
+                found |= {"vxlan": link["ifname"], "vni": link["linkinfo"]["info_data"]["id"]}
+            elif link["ifindex"] == own.peer_index:
+                found["veth"] = link["ifname"]
+        return {name: str(value) for name, value in found.items()}
+
+    def forget(self) -> None:
+        """Flush what the kernels have learned: neighbours, and the MTUs of paths."""
+        flush = quote("ip neighbour flush all; ip route flush cache")
+
+        def on(host: str) -> None:
+            pids = " ".join(str(app.pid) for app in self.apps if app.host == host)
+            self.bed.do(host, f"for pid in 1 {pids}; do nsenter -n -t $pid sh -c {flush}; done")
+
+        each(on, self.hosts)
+
+
+@contextmanager
+def site_of(bed: Bed) -> Iterator[Site]:
+    """On a deployed bed, as long as the block lasts."""
+    names = [host.name for host in bed.hosts]
+    inventory = bed.write("campaign.yml", bed.wanted() | {"networks": {SECOND: {"driver": "overlay"}}})
+
+    def start(host: str) -> None:
+        server, lines = f"sh -c {quote(SERVER)}", []
+        for role, ((first, *more), port) in ROLES.items():
+            name = f"{role}-{host}"
+            options = f"--name {name} --label {LABEL} --network {first} -p {port}:80"
+            lines.append(f"docker run -d {options} {bed.image} {server} {name} 80")
+            lines += (f"docker network connect {network} {name}" for network in more)
+        # A container's busybox in the host's network. With --network host, Docker 20.10 may take another one.
+        inside = f"nsenter -m -t $(docker inspect -f '{{{{.State.Pid}}}}' web-{host})"
+        lines.append(f"{inside} {server} {host} {OUTSIDE_PORT} > /dev/null 2>&1 & echo $! > {PID_FILE}")
+        bed.do(host, "\n".join(lines))
+
+    try:
+        bed.fab("apply-networks", "--yes", inventory=inventory).ok()
+        each(start, names)
+        yield Site(bed, inventory)
+    finally:
+        end = f"kill $(cat {PID_FILE}) || :; rm -f {PID_FILE}"
+        end += f"; docker ps -aqf label={LABEL} | xargs -r docker rm -f"
+        each(lambda host: bed.do(host, end), names)
+        none = bed.write("campaign.yml", bed.wanted() | {"networks": {}})
+        bed.fab("apply-networks", "--yes", inventory=none).ok()
