@@ -15,7 +15,7 @@ show() { # TITLE COMMAND…
   show rule ip -4 rule
   show neighbour ip -4 neighbour show nud permanent | grep -v ' dev vxlan'
   show 'bridge port' bridge -o -d link
-  show fdb bridge fdb | grep ' static\| vni \| port '
+  show fdb bridge fdb | grep '^== \| static\| vni \| port '
   show tc tc qdisc | grep -v ' noqueue '
   show xfrm ip -o xfrm policy
   show sysctl sh -c 'cd /proc/sys/net && grep -H . ipv4/ip_forward ipv4/ip_default_ttl bridge/bridge-nf-call-iptables \
