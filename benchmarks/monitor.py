@@ -17,7 +17,7 @@ HOSTS, SCRAPE_SECONDS = 3, 15
 INSIDE = "nsenter --net=$(docker inspect -f '{{.NetworkSettings.SandboxKey}}' host1-0)"
 RULES = {
     "VXLAN is dropped": "iptables -%s INPUT -p udp --dport 4789 -j DROP",
-    "large packets are lost": "iptables -%s INPUT -p udp --dport 4789 -m length --length 1400: -j DROP",
+    "large packets are lost": "iptables -%s OUTPUT -p udp --dport 4789 -m length --length 1400: -j DROP",
     "no egress": "iptables -%s DOCKER-USER -i docker_gwbridge -j DROP",
     "one container has no resolver": f"{INSIDE} iptables -%s INPUT -d 127.0.0.11 -j DROP",
     "the host is cut off": "iptables -%s INPUT ! -i lo -j DROP",
