@@ -243,12 +243,22 @@ class _Batch:
                 continue
             self._loop.on_readable(sock, partial(self._read_queries, sock, asked))
             for number, probe in asked.items():
-                self._unanswered[probe] = partial(sock.send, query(number, probe.name, RECURSE))
+                self._unanswered[probe] = partial(self._ask, sock, asked, query(number, probe.name, RECURSE))
+
+    def _ask(self, sock: socket.socket, asked: dict[int, Probe], packet: bytes) -> None:
+        try:
+            sock.send(packet)
+        except ConnectionRefusedError:
+            # That is the answer to an earlier query, which the socket reports only once.
+            self._refused(asked)
+
+    def _refused(self, asked: dict[int, Probe]) -> None:
+        for probe in self._unanswered.keys() & asked.values():
+            self._answers[probe].error = "connection refused"
 
     def _read_queries(self, sock: socket.socket, asked: dict[int, Probe]) -> None:
         if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == errno.ECONNREFUSED:
-            for probe in self._unanswered.keys() & asked.values():
-                self._answers[probe].error = "connection refused"
+            self._refused(asked)
         for reply, _ in received(sock):
             if len(reply) >= HEADER and (answer := self._answer(asked.get(number_at(reply, 0, 2)), REPLY)):
                 answer.addresses, answer.truncated = addresses_in(reply), bool(reply[2] & TRUNCATED)

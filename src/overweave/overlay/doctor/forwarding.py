@@ -202,11 +202,10 @@ class _NamespaceEntries:
 
     def _of_local(self, place: Place) -> Iterable[Fault]:
         """If an engine is asked for a container on its own host, it writes entries for it, too, which lead
-        to itself."""
-        attachment = place.attachment
-        away = tuple(
-            (attachment.mac, vtep) for vtep in self._forwarding.get(attachment.mac, ()) if vtep != place.vtep
-        )
+        to itself. From a frame that goes this way, the kernel learns an entry that leads to loopback."""
+        attachment, itself = place.attachment, (place.vtep, "127.0.0.1")
+        leads = self._forwarding.get(attachment.mac, ())
+        away = tuple((attachment.mac, vtep) for vtep in leads if vtep not in itself)
         if away:
             what = f"{attachment.container} on this host itself ({attachment.address} on {self._network})"
             seen = f"an FDB entry for {what} leads to {away[0][1]}"
