@@ -24,8 +24,9 @@ RULES = {
 }
 ENGINE = "kill -%s $(systemctl show --property=MainPID --value docker.service)"
 FAULTS = {"the engine hangs": (ENGINE % "STOP", ENGINE % "CONT")}
-FAULTS = {name: (rule % "I", rule % "D") for name, rule in RULES.items()} | FAULTS
-"""Each with the script that makes it on the first host, and the one that ends it."""
+FAULTS |= {name: (rule % "I", rule % "D") for name, rule in RULES.items()}
+"""Each with the script that makes it on the first host, and the one that ends it. The cut comes last,
+because a swarm may take minutes to recover from it."""
 
 
 def main(words: Sequence[str]) -> int:
@@ -64,6 +65,8 @@ def _share_of_a_core(hosts: Sequence[LabHost], seconds: int) -> float:
 
 def _until_red(workload: Workload, make: str, end: str) -> float:
     """Seconds from a fault to red on its host. It begins at the worst time: when a round has just ended."""
+    wait_for(lambda: not workload.fab("check").status, 300, "a healthy fleet")
+    workload.wait_until_healthy()
     host = workload.hosts[0]
     last = _last_round(host)
     wait_for(lambda: _last_round(host) != last, 60, "a round")
@@ -72,8 +75,6 @@ def _until_red(workload: Workload, make: str, end: str) -> float:
     wait_for(lambda: not is_healthy(host), 120, "a red monitor")
     red = next(at for at, line in journal(host, began) if line.startswith("NOT healthy"))
     must(host, "sh", "-ec", end)
-    wait_for(lambda: not workload.fab("check").status, 300, "a healthy fleet")
-    workload.wait_until_healthy()
     return red - began
 
 
