@@ -16,7 +16,7 @@ from rich.text import Text
 from overweave.agent.records import KINDS, Result
 from overweave.core.printable import one_line
 from overweave.core.wording import counted
-from overweave.overlay.watch.board import Row, View
+from overweave.overlay.watch.board import NOT_HEALTHY, Row, View
 
 from .matrix import BAD, CORNER, GOOD, NAME, ODD
 
@@ -76,7 +76,7 @@ def _state(row: Row) -> Text:
     if row.state.why:
         kinds = ", ".join(dict.fromkeys(_kind(result) for result in row.state.failed))
         return Text(f"FAILED {kinds}".rstrip(), BAD)
-    return Text("healthy", GOOD) if row.state.containers else Text("no containers", "dim")
+    return Text("healthy", GOOD) if row.state.containers else Text("empty", "dim")
 
 
 def _kind(result: Result) -> str:
@@ -139,10 +139,9 @@ def _worst_first(view: View) -> list[str]:
 
 
 def _left_out(rows: Sequence[Row], columns: int) -> Text:
-    bad, waiting = sum(bool(row.why) for row in rows), sum(not (row.state or row.problem) for row in rows)
-    counts = {"NOT healthy": bad, "waiting": waiting, "healthy": len(rows) - bad - waiting}
-    states = ", ".join(f"{count} {word}" for word, count in counts.items() if count)
+    counts = Counter(NOT_HEALTHY if row.why else _state(row).plain for row in rows)
+    states = ", ".join(f"{count} {word}" for word, count in sorted(counts.items()))
     parts = [f"{counted(len(rows), 'row')} ({states})"] * bool(rows) + [counted(columns, "column")] * bool(
         columns
     )
-    return Text(f"no room for {' and '.join(parts)}", ODD if bad else "dim")
+    return Text(f"no room for {' and '.join(parts)}", ODD if NOT_HEALTHY in counts else "dim")

@@ -91,6 +91,14 @@ def test_the_hosts_in_trouble_stay_on_a_small_screen(count):
     assert {"Failing now", "Changes, newest first"} <= {*lines}
 
 
+def test_hosts_without_containers_are_not_counted_as_healthy():
+    view = fleet(25)
+    rows = tuple(replace(row, state=State(row.name).after([], 0, NOW, 0)) for row in view.rows)
+    assert any(
+        re.fullmatch(r"no room for (\d+) rows \(\1 empty\)", s) for s in screen(replace(view, rows=rows))
+    )
+
+
 def test_what_has_no_room_is_counted():
     lines = screen(fleet(300, broken=range(301), lost=range(100, 200)))
     assert "NO RESULT host[100-199]  the ssh connection is gone" in lines
