@@ -9,13 +9,14 @@ import socket
 import sys
 from typing import Any
 
+from .engine import EngineError
 from .hops import Capture
 from .namespaces import HOST, inside
 from .protocol import report
 from .records import Hop, Listing, Result, Settings, encode, parse
 from .rounds import Rounds
 from .sender import Probe, arrivals, send, watcher
-from .survey import EngineError, Survey, Surveyor
+from .survey import Survey, Surveyor
 
 
 class Requests:

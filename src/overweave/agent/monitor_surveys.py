@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import subprocess
 import threading
 import time
 
+from .engine import EngineError
 from .records import Listing
-from .survey import EngineError, Survey, Surveyor
-
-SYSTEMD_SECONDS = 2
+from .survey import Survey, Surveyor
 
 
 class Surveys:
@@ -22,7 +20,6 @@ class Surveys:
         with self._lock:
             if time.monotonic() - self._time > seconds:
                 try:
-                    _leave_a_stopped_engine_alone()
                     self._latest, self._problem = self._surveyor.survey(), ""
                 except EngineError as e:
                     self._latest, self._problem = Survey(), str(e)
@@ -32,16 +29,3 @@ class Surveys:
     def listing(self, seconds: float) -> Listing | None:
         survey, problem = self.get(seconds)
         return None if problem else survey.listing
-
-
-def _leave_a_stopped_engine_alone() -> None:
-    """A request at docker.socket would start the engine that an operator has stopped, or is stopping. Raises
-    `EngineError` then."""
-    words = ("systemctl", "is-active", "docker.socket", "docker.service")
-    try:
-        ended = subprocess.run(words, capture_output=True, text=True, timeout=SYSTEMD_SECONDS, check=False)
-        socket, service = ended.stdout.split()
-    except (OSError, ValueError, subprocess.TimeoutExpired):
-        return
-    if socket == "active" and service in ("activating", "deactivating", "inactive", "failed"):
-        raise EngineError(f"the engine does not run: docker.service is {service}")

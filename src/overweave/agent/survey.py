@@ -5,23 +5,21 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import socket
 import stat
 import time
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .dns import RESOLVER
+from .engine import Engine, EngineError
 from .listeners import ANY, listeners
 from .namespaces import inside
-from .records import PROBE_LABEL, Endpoint, Listing, Published, is_ip, parse
+from .records import PROBE_LABEL, Endpoint, Listing, Published, is_ip
 from .sender import Probe, route, send
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-SOCKET = "/var/run/docker.sock"
-ENGINE_SECONDS = 4
 YOUNG_SECONDS = 15
 MOST_PORTS = 3
 """So many of a container's listening ports are probed."""
@@ -34,10 +32,6 @@ OWN_KERNEL = re.compile(r"runsc|gvisor|kata")
 """Runtimes whose containers don't use the host's network stack, so that no probe can be sent from them."""
 UNROUTED = "192.0.2.1"
 """An address for documentation, which only a default route covers. Nothing is sent to it."""
-
-
-class EngineError(Exception):
-    """The engine does not answer, or not as its API documents."""
 
 
 class Container(NamedTuple):
@@ -89,36 +83,19 @@ class _Inspected(NamedTuple):
     on_mesh: bool
 
 
-def get(path: str) -> Any:
-    """Ask the engine; None if it has no such thing. Raises `EngineError`."""
-    try:
-        with socket.socket(socket.AF_UNIX) as sock, sock.makefile("rb") as stream:
-            sock.settimeout(ENGINE_SECONDS)
-            sock.connect(SOCKET)
-            # With HTTP/1.0, the body is not chunked, and ends with the connection.
-            sock.sendall(f"GET {path} HTTP/1.0\r\nHost: docker\r\n\r\n".encode())
-            head, _, body = stream.read().partition(b"\r\n\r\n")
-        status = head[9:12].decode(errors="replace")
-        if status not in ("200", "404"):
-            raise EngineError(f"the engine answers {status or 'nothing'} to GET {path}")
-        return parse(body) if status == "200" else None
-    except (OSError, ValueError) as e:
-        raise EngineError(f"the engine does not answer: {getattr(e, 'strerror', None) or e}") from e
-
-
 class Surveyor:
     """Inspects each container and network once, so that a survey of the same containers is one request."""
 
     def __init__(self, host: str, label: str = "") -> None:
         """``label``: only containers that have it."""
-        self._host, self._label = host, label
+        self._host, self._label, self._engine = host, label, Engine()
         self._inspected: dict[tuple[str, ...], _Inspected | None] = {}
         self._networks: dict[str, _Network] = {}
 
     def survey(self) -> Survey:
         """Raises `EngineError`."""
         try:
-            return self._survey(get("/containers/json"))
+            return self._survey(self._engine.get("/containers/json"))
         except (LookupError, TypeError, AttributeError, ValueError) as e:
             raise EngineError(f"the engine's answer makes no sense: {type(e).__name__}: {e}") from e
 
@@ -149,7 +126,7 @@ class Surveyor:
 
     def _network(self, network_id: str) -> _Network:
         if network_id not in self._networks:
-            raw = get(f"/networks/{network_id}") or {}
+            raw = self._engine.get(f"/networks/{network_id}") or {}
             driver, is_open = raw.get("Driver"), not raw.get("Internal")
             self._networks[network_id] = _Network(
                 spans=driver == "overlay" and not raw.get("Ingress"),
@@ -163,7 +140,7 @@ class Surveyor:
         """None for a container that is gone, or on no network that spans the fleet."""
         if not any(self._network(e["NetworkID"]).spans for e in attached if e["EndpointID"]):
             return None
-        raw = get(f"/containers/{container_id}/json")
+        raw = self._engine.get(f"/containers/{container_id}/json")
         if not raw or not raw["State"]["Running"]:
             return None
         settings, name = raw["NetworkSettings"], raw["Name"].lstrip("/")
