@@ -48,7 +48,7 @@ class Engine:
                 return _exchange(self._stream, path)
             self._close()
         if _would_be_started():
-            raise EngineError("the engine is not running")
+            raise EngineError("the engine does not run")
         with socket.socket(socket.AF_UNIX) as sock:
             sock.settimeout(ENGINE_SECONDS)
             sock.connect(SOCKET)
