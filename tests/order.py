@@ -14,16 +14,13 @@ MIXED = (
 )
 """Files that have tests on clean hosts and on deployed ones. The latter come last, and share a deployment."""
 CHAINS = (
-    (
-        CURRENT_ID,
-        "scenarios preflight_hosts preflight_pairs take_back access monitor alerts watch "
-        "campaign nodes swarm",
-    ),
+    (CURRENT_ID, "scenarios preflight_hosts preflight_pairs take_back access nodes swarm"),
     (
         CURRENT_ID,
         "audit hostile lock silent_hosts bench root_cause trace proof egress tune tunnel_move diagnosis "
         "tunnel interrupt",
     ),
+    (CURRENT_ID, "check campaign monitor alerts watch"),
     ("", "deploy store secrets reports proof diagnosis trace faults runbooks doctor data_lost boot migrate"),
     ("", MIXED),
     ("", "conformance"),
