@@ -25,6 +25,7 @@ from .options import CHECKING, GONE, HELP
 if TYPE_CHECKING:
     from .backends import backends
     from .bench import bench_overlay
+    from .check import check
     from .destroy import destroy_overlay
     from .doctor import doctor, repair
     from .engines import one_by_one, outcome, restart_engines, show, upgrade_engines
