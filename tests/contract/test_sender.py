@@ -88,6 +88,12 @@ def test_a_peer_is_reached_without_a_connection_and_each_loss_has_its_name(space
         assert server.poll() is None
 
 
+def test_a_routing_rule_for_one_port_stops_its_probes_as_it_stops_connections(spaces):
+    spaces[ONE].do("ip", "rule", "add", "ipproto", "tcp", "dport", "80", "prohibit")
+    assert reach(spaces, (80,))[1] == f"can't send to {spaces[TWO].address}:80 (permission denied)"
+    assert reach(spaces, ())[1] == ""
+
+
 def test_more_probes_than_a_batch_takes_are_all_answered(spaces):
     probes = f"[Probe('/run/netns/{ONE}', '{spaces[TWO].address}', port) for port in range(1500)]"
     kinds = evaluate(spaces[THREE], f"[answer.kind for answer in send({probes}).values()]")

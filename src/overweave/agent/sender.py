@@ -21,6 +21,7 @@ from .loop import Loop
 from .namespaces import inside
 from .packets import IPV4_HEADER, echo_request, ip_payload
 from .ping import ECHO_REPLY, SMALL
+from .routing import route, route_connection, route_socket
 from .sockets import IP_MTU_DISCOVER, IP_PMTUDISC_PROBE, family_of, payloads, received
 from .syn_probe import CLOSED, OPEN, RST, SYN, syn
 from .syn_watch import RUN_BITS
@@ -32,7 +33,7 @@ WAITS = (0.2, 0.3, 0.5)
 """After each try of a probe, as shares of the time that it waits."""
 SECONDS = 1.5
 REPLY = "reply"
-IP_MTU, TRUNCATED = 14, 2
+TRUNCATED = 2
 RCODES = {0: "no address", 2: "SERVFAIL", 3: "NXDOMAIN", 5: "REFUSED"}
 MOST_NAMESPACES, MOST_IN_ONE = 100, 100
 """Of one batch. A process may have only 1024 files, and a longer burst overflows the resolver's socket."""
@@ -90,14 +91,6 @@ def batches(probes: Iterable[Probe]) -> Iterator[list[Probe]]:
                 load[probe.namespace] += 1
         yield batch
         waiting = later
-
-
-def route(address: str) -> tuple[str, int]:
-    """The source address and the MTU with which this namespace sends to an address. Raises `OSError`."""
-    with socket.socket(family_of(address), socket.SOCK_DGRAM) as sock:
-        sock.connect((address, 9))
-        mtu = sock.getsockopt(socket.IPPROTO_IP, IP_MTU) if sock.family == socket.AF_INET else 0
-        return sock.getsockname()[0], mtu
 
 
 def watcher(family: int, run: int) -> socket.socket:
@@ -178,15 +171,18 @@ class _Batch:
         return answer
 
     def _routed(self, probes: dict[int, Probe]) -> Iterator[tuple[int, Probe, Answer]]:
-        for number, probe in probes.items():
-            answer = self._answers[probe]
-            try:
-                answer.source, mtu = route(probe.address)
-            except OSError as e:
-                self._fail(probe, _why(e))
-            else:
-                answer.size = mtu if probe.full else 0
-                yield number, probe, answer
+        with route_socket() as routing:
+            for number, probe in probes.items():
+                answer = self._answers[probe]
+                try:
+                    answer.source, mtu = route(probe.address)
+                    if probe.port and ":" not in probe.address:
+                        route_connection(routing, probe.address, probe.port)
+                except OSError as e:
+                    self._fail(probe, _why(e))
+                else:
+                    answer.size = mtu if probe.full else 0
+                    yield number, probe, answer
 
     def _open_syns(self, probes: dict[int, Probe]) -> None:
         for family in {family_of(probe.address) for probe in probes.values()}:

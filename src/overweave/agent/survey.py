@@ -15,7 +15,8 @@ from .engine import Engine, EngineError
 from .listeners import ANY, listeners
 from .namespaces import inside
 from .records import PROBE_LABEL, Endpoint, Listing, Published, is_ip
-from .sender import Probe, route, send
+from .routing import route
+from .sender import Probe, send
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

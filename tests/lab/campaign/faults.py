@@ -151,7 +151,6 @@ ROUTES = (
         "ip rule add ipproto tcp dport 80 prohibit",
         "prohibit",
         "ip rule del ipproto tcp dport 80 prohibit",
-        limit="the kernel routes the probes of check, which come from raw sockets, without their ports",
     ),
     added(
         "rule discards VXLAN to one host",
