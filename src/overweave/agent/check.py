@@ -18,12 +18,15 @@ from .rounds import Rounds
 from .sender import Probe, arrivals, send, watcher
 from .survey import Survey, Surveyor
 
+ENGINE_SECONDS = 30
+"""A busy engine answers late about a container that starts or stops, and a check has no next round."""
+
 
 class Requests:
     def start(self, settings: Any, label: str, kinds: list[str]) -> object:
         """Measure only these ``kinds``, from the containers that have this ``label``."""
         decoded = Settings.decode(settings)
-        self._surveyor, self._rounds = Surveyor(decoded.host, label), Rounds(decoded, kinds)
+        self._surveyor, self._rounds = Surveyor(decoded.host, label, ENGINE_SECONDS), Rounds(decoded, kinds)
         self._survey = self._surveyor.survey()
         return self._survey.listing, self._survey.skipped, self._survey.on_mesh
 

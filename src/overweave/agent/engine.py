@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from io import BufferedRWPair
 
 SOCKET = "/var/run/docker.sock"
-ENGINE_SECONDS = 4
 
 
 class EngineError(Exception):
@@ -27,7 +26,9 @@ class EngineError(Exception):
 class Engine:
     """Only one thread may use it at a time."""
 
-    def __init__(self) -> None:
+    def __init__(self, seconds: float) -> None:
+        """``seconds``: how long the engine may be silent."""
+        self._seconds = seconds
         self._stream: BufferedRWPair | None = None
 
     def get(self, path: str) -> Any:
@@ -50,7 +51,7 @@ class Engine:
         if _would_be_started():
             raise EngineError("the engine does not run")
         with socket.socket(socket.AF_UNIX) as sock:
-            sock.settimeout(ENGINE_SECONDS)
+            sock.settimeout(self._seconds)
             sock.connect(SOCKET)
             self._stream = sock.makefile("rwb")
         return _exchange(self._stream, path)

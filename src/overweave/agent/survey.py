@@ -21,6 +21,7 @@ from .sender import Probe, send
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
+ENGINE_SECONDS = 4
 YOUNG_SECONDS = 15
 MOST_PORTS = 3
 """So many of a container's listening ports are probed."""
@@ -87,9 +88,9 @@ class _Inspected(NamedTuple):
 class Surveyor:
     """Inspects each container and network once, so that a survey of the same containers is one request."""
 
-    def __init__(self, host: str, label: str = "") -> None:
-        """``label``: only containers that have it."""
-        self._host, self._label, self._engine = host, label, Engine()
+    def __init__(self, host: str, label: str = "", seconds: float = ENGINE_SECONDS) -> None:
+        """``label``: only containers that have it. ``seconds``: how long the engine may be silent."""
+        self._host, self._label, self._engine = host, label, Engine(seconds)
         self._inspected: dict[tuple[str, ...], _Inspected | None] = {}
         self._networks: dict[str, _Network] = {}
 
