@@ -18,10 +18,12 @@ pytestmark = pytest.mark.lab
 
 TASKS = (
     "add-host",
+    "alert-rules",
     "apply-networks",
     "audit",
     "backends",
     "bench-overlay",
+    "check",
     "consul-ui",
     "deploy-overlay",
     "destroy-overlay",
@@ -60,6 +62,7 @@ TASKS = (
     "trace",
     "unlock-swarm",
     "validate-overlay",
+    "watch",
 )
 
 
@@ -71,13 +74,13 @@ def test_the_list_of_tasks_reads_like_a_table_of_contents(bed, tmp_path, program
     names = re.findall(r"^  ([a-z][a-z.-]+)  ", ran.out, re.MULTILINE)
     labs = ["lab.box", "lab.down", "lab.fault", "lab.list", "lab.run", "lab.up"]
     books = [name for name in names if name.startswith("runbook.")]
-    assert names[:5] == ["preflight", "deploy-overlay", "validate-overlay", "doctor", "destroy-overlay"]
+    assert names[:5] == ["check", "preflight", "deploy-overlay", "validate-overlay", "doctor"]
     assert books
     assert sorted(names) == sorted([*TASKS, *labs, *books])
 
 
 def test_every_task_tells_its_options(bed):
-    for task in (name for name in TASKS if name != "inventory-schema"):
+    for task in (name for name in TASKS if name not in ("alert-rules", "inventory-schema")):
         ran = bed.run("--help", task).ok()
         assert "--inventory=STRING" in ran.out
         assert re.search(r"Example: fab " + task, ran.out)
