@@ -173,7 +173,7 @@ def test_a_task_that_is_not_healthy_yet_and_a_drained_node_are_no_alarm(deployed
     wait_for(lambda: tasks() == [2, 2, 0], 90, "two tasks on each active node")
     report = check(deployed)
     assert report["containers"] >= 6
-    assert report["proof"]["closed"] == {"host3": "drain"}
+    assert notes(report, "swarm.availability") == [("host3", "its node is set to drain")]
 
 
 @pytest.mark.long

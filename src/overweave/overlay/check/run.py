@@ -29,7 +29,7 @@ from .diverted_ports import with_diverted
 from .failures import Failure, failures, with_cause
 from .last_hop import last_hops
 from .probes import Probed, probe
-from .verdict import Verdict, accept, of_probes, of_proof
+from .verdict import Verdict, accept, of_doctor, of_probes, of_proof
 
 CHOICE = Choice(names=(*OVERLAY_ONLY.names, ISOLATION))
 """The underlay is measured only if a pair is red."""
@@ -44,7 +44,7 @@ def check(session: Session) -> Verdict:
     checkup, live = examine(session, facts)
     probed, failed, notes = measuring()
     missing = session.not_asked or NotAsked(session.fleet.names)
-    found = [fault.finding for fault in with_silent(checkup.faults, missing, session.fleet.control_plane)]
+    found = of_doctor(f.finding for f in with_silent(checkup.faults, missing, session.fleet.control_plane))
     proof = _prove(session, live.facts)
     found += of_proof(proof, found) if isinstance(proof, Matrix) else [proof]
     findings, accepted = accept(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property
 
 from overweave.agent.records import ACCEPTED, FAILED, NO_TARGET, PASSED, REMOTE_PORT, SUSPECT, Accept, Result
@@ -19,6 +20,7 @@ from overweave.remote.agent import NO_PYTHON
 from .failures import Failure
 from .probes import Probed
 
+DRAINED = "swarm.availability"
 FIXES = {
     NO_TARGET: "list an address that containers must reach: `check: {egress: HOST:PORT}` in the inventory"
 }
@@ -102,6 +104,11 @@ def of_probes(probed: Probed, rules: Mapping[tuple[str, int], str]) -> Iterator[
             yield error(
                 "firewall.published", f"Docker's rule that accepts {port} is missing", fix=fix, host=host
             )
+
+
+def of_doctor(findings: Iterable[Finding]) -> list[Finding]:
+    """Doctor's findings. Only an operator drains or pauses a node, so that is no error here."""
+    return [replace(f, severity=Severity.WARNING) if f.check == DRAINED else f for f in findings]
 
 
 def of_proof(proof: Matrix, known: Iterable[Finding]) -> list[Finding]:
