@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 
 GRACE_SECONDS = 3.0
 """A failure counts if both containers are still listed so long after it, and it happens again."""
+NEVER = float("inf")
 LOOPBACK = {ANY: "127.0.0.1", "::": "::1"}
 
 
@@ -94,15 +95,20 @@ class Rounds:
                 result = result._replace(address=probe.address, port=probe.port)
             results.append((result, young))
         before = self._failing_since
-        failing = (identity(result) for result, _ in results if result.problem)
-        self._failing_since = {key: before.get(key, started) for key in failing}
-        return [self._judged(r, young, started) if r.problem else r for r, young in results]
+        # A young container's failure does not start the clock. If it did, the next one would count at once,
+        # even if that is only because the container stops.
+        self._failing_since = {
+            identity(result): NEVER if young else min(before.get(identity(result), NEVER), started)
+            for result, young in results
+            if result.problem
+        }
+        return [self._judged(result, started) if result.problem else result for result, _ in results]
 
-    def _judged(self, result: Result, young: bool, now: float) -> Result:
+    def _judged(self, result: Result, now: float) -> Result:
         if any(accept.covers_result(result) for accept in self._settings.accepts):
             return result._replace(state=ACCEPTED)
         lasts = now - self._failing_since[identity(result)] >= GRACE_SECONDS
-        return result._replace(state=FAILED if lasts and not young else SUSPECT)
+        return result._replace(state=FAILED if lasts else SUSPECT)
 
     def _plan(self, survey: Survey, others: Mapping[str, Listing], briefly: str) -> Iterator[_Planned]:
         own = survey.listing
