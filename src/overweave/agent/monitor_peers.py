@@ -40,10 +40,10 @@ def answer(key: bytes, host: str, listing: Callable[[int], Listing | None], requ
     return _mac(key, b"answer", asked, host.encode(), body) + b"\n" + body
 
 
-def fetch(key: bytes, host: Host, port: int, seconds: int) -> Listing | None:
+def fetch(key: bytes, host: Host, port: int, seconds: int, timeout: float = ANSWER_SECONDS) -> Listing | None:
     """None if that host's engine does not answer. Raises `OSError`, and `ValueError` for a wrong answer."""
     asked = f"{os.urandom(16).hex()} {seconds}".encode()
-    deadline, data = time.monotonic() + ANSWER_SECONDS, bytearray()
+    deadline, data = time.monotonic() + timeout, bytearray()
     with socket.create_connection((host.inner_address, port), CONNECT_SECONDS) as sock:
         sock.sendall(asked + b" " + _mac(key, b"ask", asked) + b"\n")
         while len(data) <= MOST_BYTES:

@@ -20,10 +20,17 @@ IP_FREEBIND = 15
 
 
 class Server:
-    def __init__(self, loop: Loop, address: str, port: int, answer: Callable[[bytes], bytes | None]) -> None:
+    def __init__(
+        self,
+        loop: Loop,
+        address: str,
+        port: int,
+        answer: Callable[[bytes], bytes | None],
+        seconds: float = MOST_SECONDS,
+    ) -> None:
         """``answer`` gets what a client has sent so far, and returns None while that is incomplete. Raises
         `OSError` if the port is taken."""
-        self._loop, self._answer = loop, answer
+        self._loop, self._answer, self._seconds = loop, answer, seconds
         self._clients: dict[socket.socket, bytes] = {}
         self._accepted: dict[socket.socket, tuple[str, float]] = {}
         self._expiring = False
@@ -62,7 +69,7 @@ class Server:
         """With a timer for each connection, a flood would fill the memory."""
         self._expiring = False
         for client, (_, since) in list(self._accepted.items()):
-            if (left := since + MOST_SECONDS - time.monotonic()) > 0:
+            if (left := since + self._seconds - time.monotonic()) > 0:
                 self._expiring = True
                 self._loop.after(left, self._expire)
                 return

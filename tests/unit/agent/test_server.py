@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.agent import monitor_peers, server
+from overweave.agent import monitor_peers
 from overweave.agent.loop import Loop
 from overweave.agent.monitor import http
 from overweave.agent.monitor_peers import answer, fetch
@@ -29,9 +29,9 @@ def serve():
     """Starts a server, and returns its port. At the end, its loop must still run."""
     with contextlib.ExitStack() as stack:
 
-        def start(answering):
+        def start(answering, **limits):
             loop, (stop, stopped) = Loop(), map(stack.enter_context, socket.socketpair())
-            listening = stack.enter_context(Server(loop, LOOPBACK, 0, answering).socket)
+            listening = stack.enter_context(Server(loop, LOOPBACK, 0, answering, **limits).socket)
             loop.on_readable(stopped, loop.stop)
             thread = threading.Thread(target=loop.run, daemon=True)
             thread.start()
@@ -105,17 +105,15 @@ def test_a_request_may_have_the_most_bytes_and_no_more(serve):
     assert ask(port, padded + b" \r\n\r\n") == b""
 
 
-def test_slow_clients_are_closed(serve, monkeypatch):
-    monkeypatch.setattr(server, "MOST_SECONDS", 0.05)
-    port = serve(metrics)
+def test_slow_clients_are_closed(serve):
+    port = serve(metrics, seconds=0.05)
     for _ in range(2):
         silent = connect(port)
         assert (ask(port, GET[:-1]), rest(silent)) == (b"", b"")
 
 
-def test_a_crowd_from_one_address_only_displaces_itself(serve, monkeypatch):
-    monkeypatch.setattr(server, "MOST_SECONDS", 600)
-    port = serve(metrics)
+def test_a_crowd_from_one_address_only_displaces_itself(serve):
+    port = serve(metrics, seconds=600)
     patient = connect(port, "127.0.0.2")
     crowd = [connect(port) for _ in range(3 * MOST_CLIENTS)]
     assert {rest(sock) for sock in crowd[: 1 - MOST_CLIENTS]} == {b""}
@@ -165,7 +163,6 @@ def test_a_bad_request_with_the_key_gets_nothing(serve, seconds):
         fetch(KEY, WEB1, serve(partial(answer, KEY, "web1", pytest.fail)), seconds)
 
 
-def test_nobody_waits_long_for_a_monitor_that_says_nothing(monkeypatch):
-    monkeypatch.setattr(monitor_peers, "ANSWER_SECONDS", 0.05)
+def test_nobody_waits_long_for_a_monitor_that_says_nothing():
     with socket.create_server((LOOPBACK, 0)) as silent, pytest.raises(TimeoutError):
-        fetch(KEY, WEB1, silent.getsockname()[1], 1)
+        fetch(KEY, WEB1, silent.getsockname()[1], 1, timeout=0.05)
