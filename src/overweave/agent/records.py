@@ -17,6 +17,9 @@ if TYPE_CHECKING:
 
 PROBE_LABEL = "io.overweave.probe"
 """Of the containers that a proof starts for a moment."""
+SWARM_TASK_LABEL = "com.docker.swarm.task.id"
+"""The label of a container that a swarm created. The swarm replaces it by itself, and an old one that is
+started again would run beside the new one."""
 KINDS = PEERS, NAMES, EGRESS, PORTS = "peers", "names", "egress", "ports"
 """What a user depends on. The name of each check begins with one of these."""
 REACH, SIZE, LOOKUP = "peers.reach", "peers.size", "names.lookup"

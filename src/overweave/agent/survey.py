@@ -14,7 +14,7 @@ from .dns import RESOLVER
 from .engine import Engine, EngineError
 from .listeners import ANY, listeners
 from .namespaces import inside
-from .records import PROBE_LABEL, Endpoint, Listing, Published, is_ip
+from .records import PROBE_LABEL, SWARM_TASK_LABEL, Endpoint, Listing, Published, is_ip
 from .routing import route
 from .sender import Probe, send
 
@@ -28,7 +28,6 @@ MOST_PORTS = 3
 FILE_BYTES = 1 << 16
 MOST_RESOLVERS = 3
 """The C library ignores further ones."""
-TASK_LABEL = "com.docker.swarm.task.id"
 GENERATED_NAME = re.compile(r"[a-z]+_[a-z]+\d?")
 OWN_KERNEL = re.compile(r"runsc|gvisor|kata")
 """Runtimes whose containers don't use the host's network stack, so that no probe can be sent from them."""
@@ -177,7 +176,7 @@ class Surveyor:
             "" if raw["HostConfig"].get("Links") else raw["HostsPath"],
             frozenset((raw["Config"]["Hostname"], "localhost", *extra)),
             frozenset(ports),
-            TASK_LABEL in (raw["Config"]["Labels"] or ()),
+            SWARM_TASK_LABEL in (raw["Config"]["Labels"] or ()),
             bool(OWN_KERNEL.search(raw["HostConfig"].get("Runtime") or "")),
             any(n.ingress for n in kinds),
         )

@@ -7,6 +7,7 @@ import json
 from dataclasses import field, replace
 from typing import Any
 
+from overweave.agent.records import SWARM_TASK_LABEL as SWARM_TASK_LABEL
 from overweave.core.command import Result, query_file, query_script
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.errors import EngineError, EngineSilent
@@ -23,9 +24,6 @@ from .docker_unit import query_engine_process
 from .parsing import nested, objects, text, text_at, text_map, texts
 from .question import asks
 
-SWARM_TASK_LABEL = "com.docker.swarm.task.id"
-"""The label of a container that a swarm created. The swarm replaces it by itself, and an old one that is
-started again would run beside the new one."""
 MANAGED_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL, SWARM_TASK_LABEL})
 """The labels of containers that no user started."""
 BUILT_WITH = query_script(
