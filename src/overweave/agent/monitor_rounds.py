@@ -5,11 +5,12 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
+from .grace import GRACE_SECONDS
 from .monitor_output import Output
 from .monitor_peers import Neighbours
 from .monitor_surveys import Surveys
 from .records import FAILED, NO_ENGINE, SUSPECT, Host, Listing, Result, Settings
-from .rounds import GRACE_SECONDS, Rounds
+from .rounds import Rounds
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

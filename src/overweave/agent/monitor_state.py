@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from .grace import identity
 from .records import (
     FAILED,
     KINDS,
@@ -18,7 +19,6 @@ from .records import (
     Result,
     decode,
 )
-from .rounds import identity
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -74,11 +74,6 @@ class State(NamedTuple):
     def failed(self) -> list[Result]:
         """The first results that make the host not healthy."""
         return [r for r in self.failures if r.state == FAILED and r.check != REMOTE_PORT]
-
-    def at(self, now: float) -> State:
-        """For those who read a stored state: an old verdict is none."""
-        is_old = self.time and now - self.time > STALE_SECONDS and self.why != STOPPED
-        return self._replace(why=HANGS) if is_old else self
 
     def after(
         self, results: Sequence[Result], containers: int, now: float, seconds: float, *, holding: bool = True

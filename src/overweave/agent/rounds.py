@@ -1,4 +1,4 @@
-"""Plans what a host measures in a round, and decides when a failure has lasted long enough to count."""
+"""Plans what a host measures in a round."""
 
 from __future__ import annotations
 
@@ -6,20 +6,18 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from .grace import Grace
 from .listeners import ANY
 from .measurements import local_port, reach, reach_fleet, reach_target, remote_port, resolve, run
 from .pairing import name_pairs, peer_pairs
 from .proxies import Proxies
 from .records import (
-    ACCEPTED,
     EGRESS,
-    FAILED,
     KINDS,
     NAMES,
     NO_TARGET,
     PEERS,
     PORTS,
-    SUSPECT,
     Endpoint,
     Listing,
     Published,
@@ -34,9 +32,6 @@ if TYPE_CHECKING:
     from .measurements import Measurement
     from .pairing import Pair
 
-GRACE_SECONDS = 3.0
-"""A failure counts if both containers are still listed so long after it, and it happens again."""
-NEVER = float("inf")
 LOOPBACK = {ANY: "127.0.0.1", "::": "::1"}
 
 
@@ -44,11 +39,6 @@ class _Planned(NamedTuple):
     subject: Result
     measurement: Measurement
     young: bool
-
-
-def identity(result: Result) -> tuple[str, str, str]:
-    """The same in each round, for as long as the same containers run."""
-    return result.kind, result.source_id, result.target_id
 
 
 def stale_entries(survey: Survey, endpoints: Iterable[Endpoint]) -> Iterator[tuple[Pair, str]]:
@@ -69,8 +59,7 @@ def stale_entries(survey: Survey, endpoints: Iterable[Endpoint]) -> Iterator[tup
 
 class Rounds:
     def __init__(self, settings: Settings, kinds: Collection[str] = KINDS) -> None:
-        self._kinds, self._proxies = kinds, Proxies()
-        self._failing_since: dict[tuple[str, str, str], float] = {}
+        self._kinds, self._proxies, self._grace = kinds, Proxies(), Grace()
         self.use(settings)
 
     def use(self, settings: Settings) -> None:
@@ -94,21 +83,7 @@ class Rounds:
             if probe:
                 result = result._replace(address=probe.address, port=probe.port)
             results.append((result, young))
-        before = self._failing_since
-        # A young container's failure does not start the clock. If it did, the next one would count at once,
-        # even if that is only because the container stops.
-        self._failing_since = {
-            identity(result): NEVER if young else min(before.get(identity(result), NEVER), started)
-            for result, young in results
-            if result.problem
-        }
-        return [self._judged(result, started) if result.problem else result for result, _ in results]
-
-    def _judged(self, result: Result, now: float) -> Result:
-        if any(accept.covers_result(result) for accept in self._settings.accepts):
-            return result._replace(state=ACCEPTED)
-        lasts = now - self._failing_since[identity(result)] >= GRACE_SECONDS
-        return result._replace(state=FAILED if lasts else SUSPECT)
+        return self._grace.judge(results, self._settings.accepts, started)
 
     def _plan(self, survey: Survey, others: Mapping[str, Listing], briefly: str) -> Iterator[_Planned]:
         own = survey.listing
@@ -133,7 +108,7 @@ class Rounds:
 
     def _with_failing(self, kind: str, pairs: list[Pair], endpoints: Mapping[str, Endpoint]) -> list[Pair]:
         """When containers come and go, the others pair up differently. A pair that fails has to stay."""
-        ends = ((endpoints.get(a), endpoints.get(b)) for its, a, b in self._failing_since if its == kind)
+        ends = ((endpoints.get(a), endpoints.get(b)) for its, a, b in self._grace.failing if its == kind)
         failing = [(source, to) for source, to in ends if source and to and (kind == PEERS or to.name)]
         return [(source, to) for source, to in dict.fromkeys(pairs + failing) if source.id != to.id]
 

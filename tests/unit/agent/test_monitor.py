@@ -161,12 +161,6 @@ def test_a_file_that_cannot_be_written_is_reported_once_and_keeps_no_old_verdict
     assert (monitor.round(probe()), monitor.healthy) == ([], 1)
 
 
-def test_a_stored_verdict_expires():
-    state, late = after(probe()), DATE + STALE_SECONDS + 1
-    assert (state.at(DATE + 1).why, state.at(late).why) == ("", HANGS)
-    assert state._replace(why=STOPPED).at(late).why == STOPPED
-
-
 def test_series_lines_and_failures_are_bounded():
     state = after(*(probe(FAILED, f"c{n}", to=f"host{n}") for n in range(5000)))
     assert len(samples(metrics(state))) == len(samples(metrics(after()))) + MOST_SERIES == 41

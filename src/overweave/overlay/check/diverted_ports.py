@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from overweave.agent.grace import GRACE_SECONDS
 from overweave.agent.namespaces import HOST
 from overweave.agent.records import ACCEPTED, FAILED, PASSED, REMOTE_PORT, Listing, Result
-from overweave.agent.rounds import GRACE_SECONDS
 from overweave.agent.sender import Probe
 from overweave.agent.syn_probe import OPEN
 from overweave.core.grouping import grouped

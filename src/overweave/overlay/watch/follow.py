@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any
 
+from overweave.agent.grace import GRACE_SECONDS
 from overweave.agent.monitor_rounds import RETRY_SECONDS
 from overweave.agent.records import Listing, Settings
-from overweave.agent.rounds import GRACE_SECONDS
 from overweave.core.errors import HostKeyProblem, Interrupted, OverweaveError, SudoProblem, Unreachable
 from overweave.core.model import Fleet
 from overweave.core.printable import one_line

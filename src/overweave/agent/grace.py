@@ -1,0 +1,46 @@
+"""Decides when a failure has lasted long enough to count. Containers that start or stop fail for a moment."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from .records import ACCEPTED, FAILED, SUSPECT, Accept, Result
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+GRACE_SECONDS = 3.0
+"""A failure counts if both containers are still listed so long after it, and it happens again."""
+NEVER = float("inf")
+
+
+def identity(result: Result) -> tuple[str, str, str]:
+    """The same in each round, for as long as the same containers run."""
+    return result.kind, result.source_id, result.target_id
+
+
+class Grace:
+    """``failing`` has the `identity` of each failure of the last round, with the time when it began."""
+
+    def __init__(self) -> None:
+        self.failing: dict[tuple[str, str, str], float] = {}
+
+    def judge(
+        self, results: Sequence[tuple[Result, bool]], accepts: Sequence[Accept], now: float
+    ) -> list[Result]:
+        """Set the states of a round's results. Each comes with whether one of its containers is young."""
+        before = self.failing
+        # A young container's failure does not start the clock. If it did, the next one would count at once,
+        # even if that is only because the container stops.
+        self.failing = {
+            identity(result): NEVER if young else min(before.get(identity(result), NEVER), now)
+            for result, young in results
+            if result.problem
+        }
+        return [self._judged(result, accepts, now) if result.problem else result for result, _ in results]
+
+    def _judged(self, result: Result, accepts: Sequence[Accept], now: float) -> Result:
+        if any(accept.covers_result(result) for accept in accepts):
+            return result._replace(state=ACCEPTED)
+        lasts = now - self.failing[identity(result)] >= GRACE_SECONDS
+        return result._replace(state=FAILED if lasts else SUSPECT)
