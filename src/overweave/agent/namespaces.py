@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 CLONE_NEWNET = 0x40000000
+CURRENT = "/proc/thread-self/ns/net"
 HOST = ""
 """In place of a path: the namespace that the program runs in."""
 
@@ -21,27 +22,40 @@ def inside(path: str) -> Iterator[None]:
     if path == HOST:
         yield
         return
-    with open("/proc/thread-self/ns/net", "rb", 0) as home, open(path, "rb", 0) as namespace:
-        _setns()(namespace.fileno(), CLONE_NEWNET)
+    with open(path, "rb", 0) as namespace, _returning():
+        _system_call("setns")(namespace.fileno(), CLONE_NEWNET)
+        yield
+
+
+def create() -> str:
+    """The path of a new network namespace. It has no name, so it ends with the program. Raises `OSError`."""
+    with _returning():
+        _system_call("unshare")(CLONE_NEWNET)
+        return f"/proc/{os.getpid()}/fd/{os.open(CURRENT, os.O_RDONLY)}"
+
+
+@contextlib.contextmanager
+def _returning() -> Iterator[None]:
+    with open(CURRENT, "rb", 0) as home:
         try:
             yield
         finally:
-            _setns()(home.fileno(), CLONE_NEWNET)
+            _system_call("setns")(home.fileno(), CLONE_NEWNET)
 
 
 @functools.lru_cache(maxsize=None)
-def _setns() -> Callable[[int, int], None]:
-    if native := getattr(os, "setns", None):
+def _system_call(name: str) -> Callable[..., None]:
+    if native := getattr(os, name, None):
         return native  # type: ignore[no-any-return]
     # Before Python 3.12. It is slow to load, and Debian's python3-minimal lacks it.
     try:
         import ctypes
     except ImportError:
         raise OSError("this Python lacks ctypes") from None
-    libc = ctypes.CDLL(None, use_errno=True)
+    function = getattr(ctypes.CDLL(None, use_errno=True), name)
 
-    def setns(descriptor: int, kind: int) -> None:
-        if libc.setns(descriptor, kind):
+    def call(*arguments: int) -> None:
+        if function(*arguments):
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
-    return setns
+    return call

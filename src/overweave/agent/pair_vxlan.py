@@ -4,18 +4,16 @@ without a source address and without DF. The namespace has no name, so it ends w
 from __future__ import annotations
 
 import contextlib
-import os
 import socket
 
 from .commands import run
+from .namespaces import create, inside
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
 NAME = "ovw0"
-OWN_NAMESPACE = "/proc/self/ns/net"
-CLONE_NEWNET = 0x40000000
 
 
 def inner_address(number: int) -> str:
@@ -47,7 +45,7 @@ def fdb_batch(peers: Mapping[int, str]) -> str:
 class Device:
     def __init__(self, vni: str, port: str, mtu: int, family: socket.AddressFamily) -> None:
         self.mtu = mtu
-        self._namespace = -1
+        self._namespace = ""
         # A device has FDB entries of one family only.
         self._ip = ("ip", "-6") if family == socket.AF_INET6 else ("ip",)
         self._type = ("type", "vxlan", "id", vni, "dstport", port, "nolearning")
@@ -55,46 +53,25 @@ class Device:
     def open(self, number: int, peers: Mapping[int, str]) -> socket.socket:
         """Create the device, and return an ICMP socket behind it. Raises `OSError`, whose message begins
         with the step that failed."""
-        with _step("namespace"), _returning():
-            _call("unshare", CLONE_NEWNET)
-            self._namespace = os.open(OWN_NAMESPACE, os.O_RDONLY)
+        with _step("namespace"):
+            self._namespace = create()
         with _step("device"):
-            path = f"/proc/{os.getpid()}/fd/{self._namespace}"
-            run(*self._ip, "link", "add", NAME, "netns", path, *self._type)
-        with _step("up"), _returning():
-            _call("setns", self._namespace, CLONE_NEWNET)
+            run(*self._ip, "link", "add", NAME, "netns", self._namespace, *self._type)
+        with _step("up"), inside(self._namespace):
             run("ip", "-batch", "-", text=link_batch(number, peers, self.mtu))
             run("bridge", "-batch", "-", text=fdb_batch(peers))
             return socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)
 
     def delete(self) -> None:
         """The end of the namespace would do that too, but the kernel takes its time for it."""
-        with contextlib.suppress(OSError), _returning():
-            _call("setns", self._namespace, CLONE_NEWNET)
-            run("ip", "link", "delete", NAME)
+        if self._namespace:
+            with contextlib.suppress(OSError), inside(self._namespace):
+                run("ip", "link", "delete", NAME)
 
 
 @contextlib.contextmanager
 def _step(name: str) -> Iterator[None]:
     try:
         yield
-    except (OSError, ImportError) as error:
-        raise OSError(f"{name}: {error}") from error
-
-
-@contextlib.contextmanager
-def _returning() -> Iterator[None]:
-    """Return to the present network namespace afterwards."""
-    with open(OWN_NAMESPACE, "rb") as home:
-        try:
-            yield
-        finally:
-            _call("setns", home.fileno(), CLONE_NEWNET)
-
-
-def _call(function: str, *arguments: int) -> None:
-    """The os module has unshare and setns only since Python 3.12."""
-    import ctypes  # Some minimal installations lack it, and can still measure the underlay.
-
-    if getattr(ctypes.CDLL(None, use_errno=True), function)(*arguments):
-        raise OSError(os.strerror(ctypes.get_errno()))
+    except OSError as error:
+        raise OSError(f"{name}: {error.strerror or error}") from error

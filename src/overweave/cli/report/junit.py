@@ -11,8 +11,9 @@ from datetime import datetime
 from itertools import permutations
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
+from overweave.agent.records import PASSED
 from overweave.core.printable import NOTICE, one_line
-from overweave.overlay.proof.matrix import PASSED, UNDERLAY, Matrix, Verdict
+from overweave.overlay.proof.matrix import UNDERLAY, Matrix, Verdict
 from overweave.remote.audit import stamp
 
 from .numbers import finite

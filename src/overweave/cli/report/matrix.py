@@ -14,13 +14,13 @@ from rich.cells import cell_len
 from rich.console import RenderableType
 from rich.text import Text
 
+from overweave.agent.records import FAILED
 from overweave.core.grouping import grouped
 from overweave.core.not_asked import were_not_asked
 from overweave.core.printable import one_line
 from overweave.core.wording import counted, listed_first
 from overweave.overlay.proof.matrix import (
     EGRESS_STATES,
-    FAILED,
     RING,
     RING_ABOVE,
     UNMEASURED,

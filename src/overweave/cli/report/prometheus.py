@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 
+from overweave.agent.records import FAILED, PASSED
 from overweave.core.printable import one_line
-from overweave.overlay.proof.matrix import FAILED, PASSED, Matrix, Verdict
+from overweave.overlay.proof.matrix import Matrix, Verdict
 
 from .numbers import finite
 

@@ -11,6 +11,7 @@ from dataclasses import field
 from enum import StrEnum
 from functools import cached_property
 
+from overweave.agent.records import ACCEPTED, FAILED, PASSED
 from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 
@@ -29,7 +30,8 @@ ESP, WIREGUARD = "ESP", "WireGuard"
 SLOW_FACTOR, SLOW_MILLISECONDS, SLOW_LOSS = 5.0, 10.0, 0.05
 ANCHORS = "containers that stand on the network"
 """`Matrix.between` of a proof between the anchors, as JSON reports have it."""
-EGRESS_STATES = FAILED, PASSED, ACCEPTED, UNMEASURED = "failed", "passed", "accepted", "unmeasured"
+UNMEASURED = "unmeasured"
+EGRESS_STATES = FAILED, PASSED, ACCEPTED, UNMEASURED
 
 
 class Cell(StrEnum):
