@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
 INTERVAL_SECONDS = 9
-"""From the start of a round to the next one. To confirm a failure takes up to 9 s more, and a round with 50
-containers takes up to 90 ms of a processor: so it is red within 20 s, at 1 % of a core."""
+"""From the start of a round to the next one. To confirm a failure takes up to 9 s more, so it is red within
+20 s. A shorter interval costs processor time: a round with 50 containers takes about 0.1 s."""
 RETRY_SECONDS = 1
 """The greatest age of the listings that confirm a failure, and the pause after a round that took long."""
 
