@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -17,12 +18,19 @@ pytestmark = pytest.mark.lab
 LABEL = "checked"
 REMOVE = f"docker ps -aq --filter label={LABEL} | xargs -r docker rm -f"
 HTTPD = "httpd -f -vv"
+NUMBERS = itertools.count()
 
 
 def run(bed, host, options, command="sleep 99999"):
     return bed.do(
         host, f"docker run -d -l {LABEL} --stop-signal KILL {options} {bed.image} {command}"
     ).strip()
+
+
+def on_new_address():
+    """An engine may expect an address on its former host (moby#52661). That is a real outage, and red."""
+    high, low = divmod(next(NUMBERS), 250)
+    return f"--network overweave --ip 10.211.{100 + high}.{1 + low}"
 
 
 def inside(container, command):
@@ -58,8 +66,8 @@ def fleet(deployed):
     """A web server with a published port on each host."""
     deployed.undo += [lambda name=host.name: deployed.do(name, REMOVE) for host in deployed.hosts]
     with ThreadPoolExecutor() as pool:
-        options = "--name web{0} --network overweave -p 8080:80"
-        list(pool.map(lambda n: run(deployed, f"host{n}", options.format(n), HTTPD), (1, 2, 3)))
+        options = {n: f"--name web{n} {on_new_address()} -p 8080:80" for n in (1, 2, 3)}
+        list(pool.map(lambda n: run(deployed, f"host{n}", options[n], HTTPD), options))
     return deployed
 
 
@@ -130,7 +138,7 @@ def test_containers_that_start_and_stop_meanwhile_are_no_alarm(fleet):
 
     def churn(host):
         while not stop.is_set():
-            name = run(fleet, host, "--network overweave -p 80", HTTPD)
+            name = run(fleet, host, f"{on_new_address()} -p 80", HTTPD)
             fleet.do(host, f"docker restart {name}; docker rm -f {name}")
 
     with ThreadPoolExecutor() as pool:
