@@ -24,6 +24,7 @@ from .monitor_state import metrics
 from .monitor_surveys import Surveys
 from .records import NO_PEER, Host, Listing, Result, Settings, parse
 from .server import Server
+from .survey import Surveyor
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -48,7 +49,7 @@ class Monitor:
         self._config_path, self._key, self._written = config_path, key, 0
         self._config = config = _read(config_path)
         self._host = config.settings.host
-        self._surveys = Surveys(self._host)
+        self._surveys = Surveys(Surveyor(self._host).survey)
         textfile = config.textfile and os.path.join(config.textfile, TEXTFILE)
         self._output = Output(self._host, os.path.join(folder, STATE_FILE), textfile)
         self._prober = Prober(config.settings, self._surveys, self._output)

@@ -102,7 +102,7 @@ class Surveyor:
 
     def _survey(self, listed: list[Any]) -> Survey:
         known, self._inspected = self._inspected, {}
-        running, skipped = [], []
+        inspected, running, skipped = [], [], []
         for entry in listed:
             labels = entry.get("Labels") or {}
             if PROBE_LABEL in labels or (self._label and self._label not in labels):
@@ -110,7 +110,10 @@ class Surveyor:
             attached = ((entry.get("NetworkSettings") or {}).get("Networks") or {}).values()
             key = (entry["Id"], *entry["Names"], *sorted(endpoint["EndpointID"] for endpoint in attached))
             self._inspected[key] = one = known[key] if key in known else self._inspect(entry["Id"], attached)
-            # An engine lists a container as running until it has taken its network down.
+            inspected.append((entry, one))
+        for entry, one in inspected:
+            # An engine lists a container as running until it has taken its network down. This test comes
+            # after all inspections, which wait while a container starts.
             if one is None or not os.path.exists(f"/proc/{one.pid}"):
                 continue
             name = one.container.endpoints[0].container

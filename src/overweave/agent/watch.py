@@ -20,6 +20,7 @@ from .monitor_state import State
 from .monitor_surveys import Surveys
 from .protocol import report
 from .records import Listing, Settings, encode, parse
+from .survey import Surveyor
 
 MOST_LINES = 500
 IDLE_SECONDS = 300
@@ -31,7 +32,7 @@ class Requests:
         """``unit_file`` and ``folder`` are those of the monitor, which may not be installed."""
         self._unit_file, self._unit, self._folder = unit_file, os.path.basename(unit_file), folder
         # What the output prints for a journal has no token, so the tool ignores it.
-        self._surveys, self._output = Surveys(host), Output(host, "", "")
+        self._surveys, self._output = Surveys(Surveyor(host).survey), Output(host, "", "")
         self._sent = ""
 
     def monitor(self) -> tuple[float, bool, str | None]:
