@@ -14,7 +14,7 @@ from invoke.exceptions import Exit
 from overweave.cli.report import terminal
 from overweave.core.errors import UsageError
 from overweave.inventory.vagrant import add_box
-from overweave.lab import Lab, LabHost, faults
+from overweave.lab import Lab, LabHost, faults, profiles
 from overweave.lab.box import ensure
 from overweave.lab.box_recipe import BOXES
 from overweave.lab.recipe import DEFAULT, RECIPES
@@ -40,6 +40,10 @@ def _choose_lab(name: str) -> Lab:
     return Lab.load(name or next(used, "lab"))
 
 
+def _turns(values: list[str] | None) -> list[str]:
+    return [turn.strip() for value in values or () for turn in value.split(",")]
+
+
 @cluster_task(
     help=NAME
     | {
@@ -47,8 +51,10 @@ def _choose_lab(name: str) -> Lab:
         "hosts": "number of hosts (default: as many as there are, else 3, or one for each engine)",
         "subnet": "IPv4 range of its network (default: the next free one of 10.96.0.0/16)",
         "behind-nat": "how many hosts, the last ones, have a router of their own that lets only ssh in",
+        "like": f"stand-ins for other hosts: {', '.join(profiles.NAMES)}; + joins those of one host, and "
+        f"hosts take those between commas in turn (implies --engine {profiles.ENGINE})",
     },
-    iterable=["engine"],
+    iterable=["engine", "like"],
 )
 def up(
     c: FleetContext,
@@ -57,6 +63,7 @@ def up(
     subnet: str | None = None,
     engine: list[str] | None = None,
     behind_nat: int = 0,
+    like: list[str] | None = None,
 ) -> None:
     """
     Start real Docker hosts on this machine.
@@ -68,8 +75,7 @@ def up(
     Example: fab lab.up --hosts 3
     """
     progress = partial(Progress(), "")
-    engines = [version.strip() for words in engine or () for version in words.split(",")]
-    lab = Lab.up(name, hosts or None, subnet, engines, progress=progress, behind_nat=behind_nat or None)
+    lab = Lab.up(name, hosts or None, subnet, _turns(engine), progress, behind_nat or None, _turns(like))
     path = inventory_path(name)
     path.parent.mkdir(exist_ok=True)
     lab.write_inventory(path)

@@ -15,7 +15,7 @@ from overweave.core.errors import LabUnavailable, UsageError
 from overweave.core.files import write_atomically
 from overweave.core.frozen import frozen
 
-from . import cgroups, image, network, packages, recipe, requirements
+from . import cgroups, image, network, packages, profiles, recipe, requirements
 from . import inventory as lab_inventory
 from .host import LabHost
 from .locking import locked
@@ -94,13 +94,16 @@ class Lab:
         engines: Sequence[str] = (),
         progress: Progress = _silent,
         behind_nat: int | None = None,
+        like: Sequence[str] = (),
     ) -> Lab:
         """Create a lab, or complete an existing one: boot the hosts that are off, and add missing ones.
 
         ``hosts`` is their number, ``subnet`` an IPv4 range in CIDR form, and ``engines`` are names from
         `recipe.RECIPES` that the hosts take in turn. ``behind_nat`` is how many hosts, the last ones, have a
-        router of their own. Without these arguments an existing lab stays as it is. A new lab has 3 hosts, or
-        one for each engine, in the next free /24 of 10.96.0.0/16, with `recipe.DEFAULT`.
+        router of their own. The hosts take the profiles in ``like`` in turn, each as `profiles.parse` reads
+        it. Without these arguments an existing lab stays as it is. A new lab has 3 hosts, or one for each
+        engine or profile, in the next free /24 of 10.96.0.0/16, with `recipe.DEFAULT`, or with
+        `profiles.ENGINE` if it has profiles.
         Returns when every host answers ssh and has an active engine. If it fails or is interrupted, it
         removes what it made.
 
@@ -109,15 +112,19 @@ class Lab:
         """
         check_name(name)
         wanted = None if subnet is None else parse_subnet(subnet)
-        requirements.check(building=None in [image.cached(e) for e in engines or (recipe.DEFAULT,)])
+        turns = tuple(profiles.spell(profiles.parse(text)) for text in like)
+        named = tuple(engines) or (profiles.ENGINE if turns else recipe.DEFAULT,)
+        building = None in [image.cached(engine) for engine in named]
+        profiles.check_engines(turns, named)
+        requirements.check(building=building)
         with _held(name) as lock:
             before = Spec.read(name)
             if before is None:
-                named = tuple(engines) or (recipe.DEFAULT,)
-                count = max(3, len(named)) if hosts is None else hosts
-                lab = cls._begin(name, count, named, wanted, last_hosts(behind_nat or 0, count), progress)
+                count = max(3, len(named), len(turns)) if hosts is None else hosts
+                routed = last_hosts(behind_nat or 0, count)
+                lab = cls._begin(name, count, named, wanted, routed, turns, progress)
             else:
-                lab = cls(grown(before, hosts, tuple(engines), wanted, behind_nat))
+                lab = cls(grown(before, hosts, tuple(engines), wanted, behind_nat, turns))
             with lab._undone_on_failure(before):
                 lab._make(lock, progress)
         return lab
@@ -157,12 +164,13 @@ class Lab:
         engines: tuple[str, ...],
         subnet: IPv4Network | None,
         behind_nat: tuple[int, ...],
+        like: tuple[str, ...],
         progress: Progress,
     ) -> Lab:
         images = tuple(str(image.ensure(engine, progress).folder) for engine in engines)
         with locked(state_root() / "subnets.lock"):
             free = network.free_subnet(subnet, [lab.spec.network for lab in cls.all()])
-            spec = Spec(name, engines, str(free), hosts, images, cgroups.lab_folders(name), behind_nat)
+            spec = Spec(name, engines, str(free), hosts, images, cgroups.lab_folders(name), behind_nat, like)
             if strangers := network.foreign_names(spec):
                 raise LabUnavailable(
                     f"lab '{name}' needs names that are already in use: {', '.join(strangers)}",
@@ -273,15 +281,17 @@ def grown(
     engines: tuple[str, ...],
     subnet: IPv4Network | None,
     behind_nat: int | None,
+    like: tuple[str, ...] = (),
 ) -> Spec:
     """``before`` with the wanted number of hosts. Only new hosts can get routers. Refuses other changes."""
     count = before.count if hosts is None else hosts
     routers = len(before.behind_nat)
     new_routers = 0 if behind_nat is None else behind_nat - routers
     as_it_is = (engines or before.engines, subnet or before.network) == (before.engines, before.network)
-    if not as_it_is or not 0 <= new_routers <= count - before.count:
+    if not as_it_is or like not in ((), before.profiles) or not 0 <= new_routers <= count - before.count:
+        kinds = f" like {','.join(before.profiles)}" if before.profiles else ""
         raise UsageError(
-            f"lab '{before.name}' already exists: {before.count} hosts, {','.join(before.engines)}, "
+            f"lab '{before.name}' already exists: {before.count} hosts{kinds}, {','.join(before.engines)}, "
             f"{before.subnet}{f', {routers} behind routers' if routers or new_routers else ''}",
             hint="it can only grow; for other changes run `fab lab.down` first, or choose another name",
         )

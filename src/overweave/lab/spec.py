@@ -13,14 +13,16 @@ from overweave.core.errors import LabUnavailable, UsageError
 from overweave.core.files import write_atomically
 from overweave.core.frozen import frozen
 
+from . import profiles
 from .recipe import DEFAULT
 
 SPEC = "lab.json"
 """The file that makes a folder a lab."""
 
-VERSION = 3
+VERSION = 4
 """The format of that file. Version 1 had no number, and a single image for all hosts, with Debian 11. Version
-2 had no hosts behind routers, and is still written for labs without them."""
+2 had no hosts behind routers, and version 3 no profiles: each is still written for the labs that it can
+describe."""
 
 FIRST_ADDRESS = 11
 """The offset of host1 in the subnet. This machine has offset 1."""
@@ -83,7 +85,7 @@ def parse_subnet(text: str) -> IPv4Network:
 class Spec:
     """The hosts take the ``engines`` in turn. ``images`` are the folders of their images in the cache, and
     ``cgroups`` the lab's folders in this machine's control groups. ``behind_nat``: the numbers of the hosts
-    that have a router of their own."""
+    that have a router of their own. The hosts take the ``profiles`` in turn, too; see `like`."""
 
     name: str
     engines: tuple[str, ...]
@@ -92,6 +94,7 @@ class Spec:
     images: tuple[str, ...]
     cgroups: tuple[str, ...]
     behind_nat: tuple[int, ...] = ()
+    profiles: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         """Raises `UsageError` if the subnet is too small for this number of hosts."""
@@ -144,6 +147,11 @@ class Spec:
     def engine(self, number: int) -> str:
         return self.engines[(number - 1) % len(self.engines)]
 
+    def like(self, number: int) -> frozenset[str]:
+        """The profiles of a host, such as ``ubuntu`` and ``cloud``. A plain Debian host has none."""
+        turns = self.profiles or ("debian",)
+        return profiles.parse(turns[(number - 1) % len(turns)])
+
     def image(self, number: int) -> Path:
         """The folder of a host's image."""
         return Path(self.images[(number - 1) % len(self.images)])
@@ -165,9 +173,11 @@ class Spec:
 
     def save(self) -> None:
         fields = {"version": VERSION, **asdict(self)}
-        if not fields["behind_nat"]:
-            del fields["behind_nat"]
-            fields["version"] = 2
+        for newest in ("profiles", "behind_nat"):
+            if fields[newest]:
+                break
+            del fields[newest]
+            fields["version"] -= 1
         text = json.dumps(fields, indent=2)
         write_atomically(self.folder / SPEC, text + "\n")
 
@@ -190,5 +200,5 @@ class Spec:
         if version == 1:
             del fields["suite"]
             fields |= {"engines": [DEFAULT], "images": [fields.pop("image")]}
-        lists = {key: tuple(fields.get(key, ())) for key in ("engines", "images", "cgroups", "behind_nat")}
+        lists = {key: tuple(value) for key, value in fields.items() if isinstance(value, list)}
         return cls(**{**fields, **lists})

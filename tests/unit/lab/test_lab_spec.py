@@ -92,6 +92,35 @@ def test_hosts_take_the_engines_in_turn():
     ]
 
 
+def test_hosts_take_the_profiles_in_turn_and_keep_them(state):
+    made = spec(count=4, engines=("28",), images=(), profiles=("ubuntu+cloud+fresh", "rhel", "debian"))
+    made.save()
+    assert Spec.read("longname") == made
+    assert json.loads((state / "longname/lab.json").read_text())["version"] == 4
+    first = {"ubuntu", "cloud", "fresh"}
+    assert [made.like(n) for n in made.numbers] == [first, {"rhel"}, set(), first]
+    assert spec().like(1) == set()
+    with pytest.raises(
+        UsageError, match=r"already exists: 4 hosts like ubuntu\+cloud\+fresh,rhel,debian, 28"
+    ):
+        grown(made, None, (), None, None, ("rhel",))
+
+
+@pytest.mark.parametrize(
+    ("like", "engines", "message"),
+    [
+        (["ubuntu+rhel"], [], "a host can't be like ubuntu and rhel at once"),
+        (["rhel", "suse+cloud"], [], "there is no profile 'suse' for lab hosts"),
+        (["rhel+"], [], "there is no profile '' for lab hosts"),
+        (["cloud", "cloud+fresh"], ["26", "28", "28"], "host4 can't be like fresh with the engine 26"),
+    ],
+)
+def test_profiles_that_no_host_can_have_are_refused(like, engines, message):
+    with pytest.raises(UsageError) as caught:
+        Lab.up("t9", like=like, engines=engines)
+    assert caught.value.message == message
+
+
 def write(state, **found):
     (state / "longname").mkdir()
     (state / "longname/lab.json").write_text(json.dumps(found))
@@ -111,11 +140,11 @@ def test_a_lab_of_the_time_before_engines_is_read(state):
 
 
 def test_a_lab_of_a_later_version_is_refused(state):
-    write(state, version=4, name="longname")
+    write(state, version=5, name="longname")
     with pytest.raises(LabUnavailable) as caught:
         Lab.load("longname")
     assert str(caught.value) == (
-        "lab 'longname' was made by a later Overweave: lab.json has version 4, not 3\n"
+        "lab 'longname' was made by a later Overweave: lab.json has version 5, not 4\n"
         "  -> use that version of Overweave, also to take the lab down"
     )
 
