@@ -171,8 +171,8 @@ def _read_port(text: str) -> tuple[str, int]:
 
 
 def _read_address(text: str, lab: Lab) -> str:
-    """The address of a lab host by its name, or an address as it is."""
-    known = {host.name: host.address for host in lab.hosts}
+    """The address from which the others get a lab host's packets, by its name; or an address as it is."""
+    known = {h.name: h.address if h.behind_nat else str(lab.spec.own_address(h.number)) for h in lab.hosts}
     try:
         return str(IPv4Address(known.get(text.strip(), text.strip())))
     except ValueError:
@@ -237,7 +237,10 @@ def fault(
         between = f" from and to {only}" if only else ""
         do(True, f"{drop} dropped{between}", lambda lab_host: faults.drop(lab_host, protocol, port, only))
     if cut:
-        peers = [_read_address(word, lab) for word in cut.split(",")]
+        words = [word.strip() for word in cut.split(",")]
+        # Hosts in a cloud also reach each other at their NAT addresses.
+        outer = (lab_host.address for lab_host in lab.hosts if lab_host.name in words)
+        peers = list(dict.fromkeys([*(_read_address(word, lab) for word in words), *outer]))
         do(True, f"cut off from {', '.join(peers)}", lambda lab_host: faults.cut(lab_host, *peers))
     slow = bool(loss or delay)
     link = f"loses {loss:g} % of its packets, delays them by {delay:g} ms"

@@ -114,7 +114,7 @@ def mtu(host: LabHost, size: int) -> None:
 
 
 def undo_mtu(host: LabHost) -> None:
-    mtu(host, network.MTU)
+    mtu(host, network.nic(host.spec, host.number).mtu)
 
 
 def clear(host: LabHost) -> None:

@@ -1,22 +1,23 @@
 """The lab's network: one bridge, and a network namespace with a cable for each host.
 
-Some hosts have a router in between, which has its own namespace.
+Some hosts have a router in between, which has its own namespace: that of a home, or that of a cloud.
 """
 
 from __future__ import annotations
 
 import json
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from pathlib import Path
 
 from overweave.core.errors import LabUnavailable
+from overweave.core.frozen import frozen
 
 from .shell import must, run
 from .spec import Spec
 
 DEFAULT_SUBNETS = tuple(IPv4Network(f"10.96.{third}.0/24") for third in range(256))
-MTU = 1500
-"""The initial MTU of every host's eth0, in bytes."""
+MTU, CLOUD_MTU = 1500, 9001
+"""Bytes: of the bridge and its cables, and between a cloud host and its router."""
 
 # Like most routers, it silently drops what nobody behind it has asked for. If it accepted such a packet, the
 # kernel would remember it, and change the host's port when the host sends to the same peer.
@@ -30,6 +31,53 @@ iptables -w -A FORWARD -i lan -j ACCEPT
 iptables -w -A FORWARD -m conntrack --ctstate ESTABLISHED,RELATED,DNAT -j ACCEPT
 iptables -w -t nat -A POSTROUTING -o wan -j MASQUERADE
 """
+
+# It answers ARP on the bridge for its host's private address, so nobody needs a route for each host. Packets
+# keep that address if they go to another private one, or to a host on the bridge itself.
+CLOUD_ROUTER = """\
+set -e
+public=$1 private=$2 cloud=$3
+shift 3
+cd /proc/sys/net/ipv4
+echo 1 > ip_forward
+echo 1 > conf/wan/proxy_arp
+echo 0 > neigh/wan/proxy_delay
+{
+    echo '*nat'
+    echo "-A PREROUTING -d $public -j DNAT --to-destination $private"
+    for inside in "$cloud" "$@"; do echo "-A POSTROUTING -o wan -d $inside -j ACCEPT"; done
+    echo "-A POSTROUTING -s $private -j SNAT --to-source $public"
+    echo COMMIT
+} | iptables-restore -w
+"""
+
+
+@frozen
+class Nic:
+    """How a host's eth0 is configured. ``router`` has its default route, and may be outside of the subnet.
+    ``on_link`` are further ranges that need no router."""
+
+    address: IPv4Interface
+    mtu: int = MTU
+    router: IPv4Address | None = None
+    on_link: tuple[IPv4Network, ...] = ()
+
+
+def nic(spec: Spec, number: int) -> Nic:
+    """Cloud hosts have a subnet of their own, as on AWS, and a /32, as on Google Cloud, in turn."""
+    own = spec.own_address(number)
+    if number in spec.behind_nat:
+        return Nic(IPv4Interface((own, spec.home.prefixlen)), router=spec.home[1])
+    if spec.in_cloud(number):
+        turn = sum(map(spec.in_cloud, range(1, number)))
+        return Nic(IPv4Interface((own, 32 if turn % 2 else 24)), CLOUD_MTU, own - 1)
+    return _on_bridge(spec, number)
+
+
+def _on_bridge(spec: Spec, number: int) -> Nic:
+    has_cloud = any("cloud" in spec.like(turn + 1) for turn in range(len(spec.profiles)))
+    address = IPv4Interface((spec.address(number), spec.network.prefixlen))
+    return Nic(address, on_link=(spec.cloud,) if has_cloud else ())
 
 
 def used_subnets() -> list[IPv4Network]:
@@ -81,7 +129,7 @@ def plug_in(spec: Spec, number: int) -> None:
     unplug(spec, number)
     namespace, veth = spec.namespace(number), spec.veth(number)
     must("ip", "netns", "add", namespace)
-    outer, interface = (spec.router(number), "wan") if number in spec.behind_nat else (namespace, "eth0")
+    outer, interface = (spec.router(number), "wan") if nic(spec, number).router else (namespace, "eth0")
     if outer != namespace:
         must("ip", "netns", "add", outer)
     must(
@@ -89,9 +137,9 @@ def plug_in(spec: Spec, number: int) -> None:
         # Like a real NIC, it keeps its address over a power cycle: neighbours remember it for half a minute.
         *("peer", "name", interface, "address", _mac(spec.address(number)), "mtu", str(MTU), "netns", outer),
     )
-    _configure(outer, interface, f"{spec.address(number)}/{spec.network.prefixlen}")
+    _configure(outer, interface, _on_bridge(spec, number))
     if outer != namespace:
-        _connect_home(spec, number)
+        _connect_router(spec, number)
     attach(spec, veth)
 
 
@@ -102,23 +150,36 @@ def forward_port(spec: Spec, number: int, protocol: str, port: int) -> None:
     _in_namespace(spec.router(number), "iptables", "-w", "-t", "nat", "-A", *forward, *to_host)
 
 
-def _connect_home(spec: Spec, number: int) -> None:
-    """Connect a host with its router, which lets only ssh in."""
-    router, namespace, home = spec.router(number), spec.namespace(number), spec.home
+def _connect_router(spec: Spec, number: int) -> None:
+    """Connect a host with its router. That of a home lets only ssh in; that of a cloud translates one address
+    to the host's, for all ports."""
+    router, namespace, inner = spec.router(number), spec.namespace(number), nic(spec, number)
+    own, mtu = inner.address.ip, ("mtu", str(inner.mtu))
     must(
-        *("ip", "-netns", router, "link", "add", "lan", "mtu", str(MTU), "type", "veth"),
-        *("peer", "name", "eth0", "address", _mac(home[2]), "mtu", str(MTU), "netns", namespace),
+        *("ip", "-netns", router, "link", "add", "lan", *mtu, "type", "veth"),
+        *("peer", "name", "eth0", "address", _mac(own), *mtu, "netns", namespace),
     )
-    _configure(router, "lan", f"{home[1]}/{home.prefixlen}")
-    _configure(namespace, "eth0", f"{home[2]}/{home.prefixlen}")
-    must("ip", "-netns", namespace, "route", "add", "default", "via", str(home[1]))
-    _in_namespace(router, "sh", "-c", ROUTER)
-    forward_port(spec, number, "tcp", 22)
+    _configure(router, "lan", Nic(IPv4Interface((inner.router, 24))))
+    _configure(namespace, "eth0", inner)
+    if not spec.in_cloud(number):
+        _in_namespace(router, "sh", "-c", ROUTER)
+        forward_port(spec, number, "tcp", 22)
+        return
+    # Those that the lab may get later, too.
+    plain = (spec.address(n) for n in range(1, spec.room + 1) if "cloud" not in spec.like(n))
+    arguments = map(str, (spec.address(number), own, spec.cloud, *plain))
+    _in_namespace(router, "sh", "-c", CLOUD_ROUTER, "sh", *arguments)
 
 
-def _configure(namespace: str, interface: str, address: str) -> None:
-    commands = f"address add {address} broadcast + dev {interface}\nlink set lo up\nlink set {interface} up\n"
-    must("ip", "-netns", namespace, "-batch", "-", stdin=commands.encode())
+def _configure(namespace: str, interface: str, wanted: Nic) -> None:
+    commands = [f"address add {wanted.address} broadcast + dev {interface}"]
+    commands += ["link set lo up", f"link set {interface} up"]
+    commands += (f"route add {subnet} dev {interface}" for subnet in wanted.on_link)
+    if wanted.router:
+        if wanted.router not in wanted.address.network:
+            commands.append(f"route add {wanted.router} dev {interface}")
+        commands.append(f"route add default via {wanted.router}")
+    must("ip", "-netns", namespace, "-batch", "-", stdin="\n".join([*commands, ""]).encode())
 
 
 def _in_namespace(namespace: str, *words: str) -> None:
@@ -147,7 +208,7 @@ def foreign_names(spec: Spec) -> list[str]:
     links = [spec.bridge, *(spec.veth(number) for number in spec.numbers)]
     namespaces = [
         *(spec.namespace(number) for number in spec.numbers),
-        *(spec.router(number) for number in spec.behind_nat),
+        *(spec.router(number) for number in spec.numbers if nic(spec, number).router),
     ]
     return [
         *(f"interface {name}" for name in links if _exists(name)),

@@ -30,6 +30,9 @@ FIRST_ADDRESS = 11
 HOMES = (IPv4Network("192.168.1.0/24"), IPv4Network("172.31.1.0/24"))
 """The subnets for the inner side of routers. All routers of a lab have the same one, as in many homes."""
 
+CLOUDS = (IPv4Network("10.128.0.0/14"), IPv4Network("172.24.0.0/14"))
+"""The ranges for the private addresses of cloud hosts, with a /24 for each."""
+
 
 def state_root() -> Path:
     """Where labs are kept: ``OVERWEAVE_LAB_STATE``, else /var/lib/overweave/lab."""
@@ -98,16 +101,20 @@ class Spec:
 
     def __post_init__(self) -> None:
         """Raises `UsageError` if the subnet is too small for this number of hosts."""
-        room = self.network.num_addresses - FIRST_ADDRESS - 1
-        if not 1 <= self.count <= min(room, 999):
+        if not 1 <= self.count <= self.room:
             raise UsageError(
-                f"a lab in {self.subnet} has 1 to {min(room, 999)} hosts, not {self.count}",
+                f"a lab in {self.subnet} has 1 to {self.room} hosts, not {self.count}",
                 hint="choose fewer --hosts, or a larger --subnet",
             )
 
     @property
     def network(self) -> IPv4Network:
         return IPv4Network(self.subnet)
+
+    @property
+    def room(self) -> int:
+        """The most hosts that the lab can have."""
+        return min(self.network.num_addresses - FIRST_ADDRESS - 1, 999)
 
     @property
     def folder(self) -> Path:
@@ -140,8 +147,18 @@ class Spec:
         """The subnet between a router and its host. The router has the first address, the host the second."""
         return next(home for home in HOMES if not home.overlaps(self.network))
 
+    @property
+    def cloud(self) -> IPv4Network:
+        return next(cloud for cloud in CLOUDS if not cloud.overlaps(self.network))
+
+    def in_cloud(self, number: int) -> bool:
+        """Whether a host has the network of the profile ``cloud``. ``behind_nat`` goes first."""
+        return "cloud" in self.like(number) and number not in self.behind_nat
+
     def own_address(self, number: int) -> IPv4Address:
         """The address of a host's eth0."""
+        if self.in_cloud(number):
+            return self.cloud[256 * number + 2]
         return self.home[2] if number in self.behind_nat else self.address(number)
 
     def engine(self, number: int) -> str:
