@@ -103,7 +103,7 @@ LOCAL = ("bridge", "host", "none")
 CREDENTIALS = Credentials(*map(Secret, ("Z29zc2lw", "token-of-agents", "token-of-engines", "token-of-all")))
 NOW = datetime(2026, 11, 22, tzinfo=UTC)
 AUTHORITY_OF_ALL = certificates.new_ca(NOW)
-WITH_WIREGUARD = TunnelFacts(Tools(wg=True, kernel=True, device=True, nft=True, manager="apt-get"))
+WITH_WIREGUARD = TunnelFacts(Tools(wg=True, kernel=True, device=True, nft=True))
 EXEC_START = "/usr/sbin/dockerd -H fd:// $DOCKER_OPTS"
 
 
@@ -159,6 +159,7 @@ class Box:
     backup: dict = field(default_factory=lambda: {"runs": False})
     service: dict = field(default_factory=lambda: {"program": "/usr/bin/consul"})
     tunnel: TunnelFacts = WITH_WIREGUARD
+    package_manager: str = "apt-get"
     monitor_files: dict = field(default_factory=dict)
     monitor: dict = field(default_factory=lambda: {"SubState": "dead", "UnitFileState": "disabled"})
 
@@ -277,6 +278,7 @@ class Box:
                 connected=tuple(map(IPv4Address, self.connected)),
             ),
             tunnel=self.tunnel,
+            package_manager=self.package_manager,
             monitor=self._monitor(),
         )
 

@@ -23,7 +23,7 @@ on Ubuntu 18.04, RHEL 8 and SUSE 15."""
 
 
 def gets_python(host: HostFacts) -> bool:
-    return host.python.missing and not host.python.failed and host.tunnel.tools.manager in PACKAGES
+    return host.python.missing and not host.python.failed and host.package_manager in PACKAGES
 
 
 def left_by(facts: FleetFacts, names: Collection[str], removal: Plan) -> list[str]:
@@ -35,7 +35,7 @@ def left_by(facts: FleetFacts, names: Collection[str], removal: Plan) -> list[st
 def install(facts: FleetFacts, names: Collection[str]) -> Plan:
     steps = []
     for name in names:
-        python, manager = facts.hosts[name].python, facts.hosts[name].tunnel.tools.manager
+        python, manager = facts.hosts[name].python, facts.hosts[name].package_manager
         if gets_python(facts.hosts[name]):
             why = "the checks and the boot unit need Python 3.8 or later"
             steps.append(InstallPython(name, why, manager, (PACKAGES[manager][python.default],)))
@@ -50,7 +50,5 @@ def remove(facts: FleetFacts, names: Collection[str], removal: Plan) -> Plan:
         if host.python.failed:
             steps.append(RemoveFile(name, why, FAILED, with_folder=True))
         if host.python.installed:
-            steps.append(
-                RemovePython(name, "the deployment installed it", host.tunnel.tools.manager, ("Python",))
-            )
+            steps.append(RemovePython(name, "the deployment installed it", host.package_manager, ("Python",)))
     return make_plan(Stage("python", tuple(steps)))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from overweave.core.command import Query, Result, change_script, query_file
+from overweave.core.command import Query, Result, change_script, query_file, query_script
 from overweave.core.errors import CommandFailed, DeadlineExceeded
 from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
@@ -13,7 +13,9 @@ from overweave.core.render import script
 from overweave.core.waiting import wait_until
 
 from .facts.before import FOLDER
+from .facts.question import asks
 
+MANAGERS = ("apt-get", "dnf", "yum", "zypper", "pacman")
 LIST = f"{FOLDER}/packages"
 """The packages that Overweave has installed for the tunnel. packages-own.sh describes the format."""
 OWN = query_file(script("packages-own.sh") + 'own "$1" | cut -d : -f 1', LIST)
@@ -23,11 +25,21 @@ TRY_SECONDS = 50
 LOCKED, TIMED_OUT = 75, 124
 
 
+@asks(query_script('for one; do command -v "$one" > /dev/null && echo "$one" && break; done', *MANAGERS))
+def manager_question(result: Result) -> str:
+    return name if (name := result.stdout.strip()) in MANAGERS else ""
+
+
 def command(
     action: str, manager: str, packages: Sequence[str] = (), listed_in: str = LIST
 ) -> tuple[str, ...]:
     """The text of the script, then its arguments."""
     return (script("packages-own.sh") + script("packages.sh"), action, listed_in, manager, *packages)
+
+
+def install_command(manager: str, packages: Sequence[str]) -> str:
+    """What a person types."""
+    return " ".join((manager, "--sync" if manager == "pacman" else "install", *packages))
 
 
 def last_line(output: str) -> str:

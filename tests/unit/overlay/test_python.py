@@ -9,7 +9,6 @@ from overweave.overlay import python
 from overweave.overlay.backend import backend_of
 from overweave.overlay.plan import plan_deployment
 from overweave.remote.facts.python import FAILED, Python
-from overweave.remote.facts.tunnel import Tools
 from overweave.remote.steps import Plan
 
 
@@ -20,7 +19,7 @@ def deployed():
 
 def with_python(facts, manager="apt-get", **state):
     host = facts.hosts["host2"]
-    host = replace(host, python=Python(**state), tunnel=replace(host.tunnel, tools=Tools(manager=manager)))
+    host = replace(host, python=Python(**state), package_manager=manager)
     return replace(facts, hosts={**facts.hosts, "host2": host})
 
 

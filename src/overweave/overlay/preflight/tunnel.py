@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import grouped
@@ -13,10 +13,14 @@ from overweave.overlay.tunnel.connections import Pair, connections
 from overweave.overlay.tunnel.phases import missing_packages
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts, Survey
-from overweave.remote.facts.tunnel import FOLDER, MANAGERS, UNIT, UNIT_FILE
+from overweave.remote.facts.tunnel import FOLDER, UNIT, UNIT_FILE
+from overweave.remote.packages import MANAGERS, install_command
 
 from .directions import arrows
 from .firewall_tunnel import cut_by_rules
+
+EPEL_8 = "https://dl.fedoraproject.org/pub/epel/epel-release-latest-8.noarch.rpm"
+ELREPO_8 = "https://www.elrepo.org/elrepo-release-8.el8.elrepo.noarch.rpm"
 
 
 def tools(facts: FleetFacts) -> Iterator[Finding]:
@@ -24,7 +28,7 @@ def tools(facts: FleetFacts) -> Iterator[Finding]:
     if facts.fleet.tunnel is None:
         return
     for name in facts.fleet.names:
-        has = facts.hosts[name].tunnel.tools
+        has, manager = facts.hosts[name].tunnel.tools, facts.hosts[name].package_manager
         packages = missing_packages(has)
         if not has.kernel and not has.device:
             yield error(
@@ -34,7 +38,7 @@ def tools(facts: FleetFacts) -> Iterator[Finding]:
                 "install those of the running kernel",
                 host=name,
             )
-        elif packages and not has.manager:
+        elif packages and not manager:
             yield error(
                 "tunnel.packages",
                 f"{' and '.join(packages)} can't be installed: there is none of {', '.join(MANAGERS)}",
@@ -45,9 +49,18 @@ def tools(facts: FleetFacts) -> Iterator[Finding]:
             yield error(
                 "tunnel.packages",
                 f"{' and '.join(packages)} can't be installed: {why}",
-                fix=f"see `{has.manager} install {' '.join(packages)}` on the host",
+                fix=_how_to_get(packages, manager, has.release),
                 host=name,
             )
+
+
+def _how_to_get(packages: Sequence[str], manager: str, kernel: str) -> str:
+    if ".el8" in kernel and "wireguard-go" in packages:
+        return (
+            "RHEL 8 and its relatives have no WireGuard. EPEL has the tools, and ELRepo the kernel module: "
+            f"`{manager} install {EPEL_8} {ELREPO_8} && {manager} install kmod-wireguard wireguard-tools`"
+        )
+    return f"see `{install_command(manager, packages)}` on the host"
 
 
 def port(facts: FleetFacts) -> Iterator[Finding]:

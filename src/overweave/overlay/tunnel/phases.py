@@ -116,7 +116,7 @@ def install_packages(deployment: Deployment) -> Stage:
     for name, tunnel in tunnels_of(deployment.facts).items():
         if packages := missing_packages(tools := tunnel.tools):
             why = "the tunnel needs it" if tools.kernel or tools.program else "its kernel has no WireGuard"
-            steps.append(InstallPackages(name, why, tools.manager, packages))
+            steps.append(InstallPackages(name, why, deployment.facts.hosts[name].package_manager, packages))
     return Stage("packages", tuple(steps))
 
 
@@ -230,7 +230,8 @@ def remove(facts: FleetFacts, names: Collection[str]) -> Plan:
         if tunnel.files or tunnel.enabled or tunnel.running or tunnel.peers:
             steps.append(RemoveTunnel(name, MADE))
         if tunnel.packages:
-            steps.append(RemovePackages(name, "the tunnel needed it", tunnel.tools.manager, tunnel.packages))
+            manager = facts.hosts[name].package_manager
+            steps.append(RemovePackages(name, "the tunnel needed it", manager, tunnel.packages))
     return make_plan(Stage("tunnels", tuple(steps)))
 
 

@@ -128,11 +128,11 @@ def _routers(endpoints: Mapping[str, str], found: Mapping[str, str]) -> dict[str
 
 def _try_packages(session: Session, facts: FleetFacts) -> dict[str, str]:
     """Why package managers don't get what the tunnel needs, by host."""
-    tools = {name: facts.hosts[name].tunnel.tools for name in facts.fleet.names}
-    wanted = {n: packages for n, t in tools.items() if t.manager and (packages := missing_packages(t))}
+    hosts = (facts.hosts[name] for name in facts.fleet.names if facts.hosts[name].package_manager)
+    wanted = {host.name: packages for host in hosts if (packages := missing_packages(host.tunnel.tools))}
 
     def try_on(name: str) -> str:
-        packages = Packages(tools[name].manager, session.clock, session.progress)
+        packages = Packages(facts.hosts[name].package_manager, session.clock, session.progress)
         return packages.why_uninstallable(session.hosts[name], wanted[name])
 
     reasons = each(wanted, try_on, cancel=session.cancel).all()

@@ -20,6 +20,7 @@ from overweave.remote.facts.store.service import StoreService
 from overweave.remote.facts.swarm import certificate
 from overweave.remote.facts.swarm.certificate import NodeCertificate
 from overweave.remote.facts.swarm.nodes import SwarmMembership
+from overweave.remote.packages import manager_question
 from overweave.remote.stores import consul, etcd
 
 from . import (
@@ -82,6 +83,7 @@ QUESTIONS: dict[str, Question[Any]] = {
     "node_certificate": certificate.question,
     "peers": peers.question,
     "tunnel": tunnel.question,
+    "package_manager": manager_question,
     "python": python.question,
     "monitor": monitor.question,
 }
@@ -99,6 +101,7 @@ class HostFacts:
     - ``rejoining``: it has begun to leave its swarm and to join it with another address.
     - ``node_certificate`` is the engine's certificate in its swarm, None without one.
     - ``policy_routes`` lead to subnets, and are in other tables than the main one, as those of VPNs.
+    - ``package_manager`` is its program, such as ``dnf``; "" if we know none.
     """
 
     name: str
@@ -125,6 +128,7 @@ class HostFacts:
     policy_routes: tuple[Route, ...] = ()
     python: Python = field(default_factory=Python)
     monitor: MonitorFacts = field(default_factory=MonitorFacts)
+    package_manager: str = ""
 
     @cached_property
     def known(self) -> tuple[NeededSubnet, ...]:

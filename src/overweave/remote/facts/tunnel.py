@@ -39,7 +39,6 @@ FILES = (SCRIPT, GUARD, ROUTER, CONFIG, UNIT_FILE, GUARD_UNIT_FILE)
 """The files that a deployment knows beforehand. Those of the keys come from the hosts."""
 SESSION_SECONDS = 180
 """WireGuard drops a session of this age. Hosts that talk make a new one every two minutes."""
-MANAGERS = ("apt-get", "dnf", "yum", "zypper", "pacman")
 
 _TOOLS = """\
 PATH=$PATH:/usr/sbin:/sbin
@@ -49,7 +48,6 @@ command -v wireguard-go > /dev/null && echo program
 command -v nft > /dev/null && echo nft
 { [ -c /dev/net/tun ] || modprobe -n -q tun; } 2> /dev/null && echo device
 read -r release < /proc/sys/kernel/osrelease && echo "release $release"
-for manager; do command -v "$manager" > /dev/null && echo "manager $manager" && break; done
 true
 """
 # The first line begins with the private key, and each of the others has a preshared one in its second column.
@@ -86,15 +84,13 @@ iptables -w 10 -C FORWARD -i "$2" -o "$2" -j ACCEPT > /dev/null 2>&1 ||
 class Tools:
     """What a host can run WireGuard with. ``wg``: it has the tools; ``kernel``: its kernel knows WireGuard;
     ``program``: it has ``wireguard-go``, which does the same outside of the kernel and needs ``device``,
-    /dev/net/tun. ``nft`` closes ports. ``manager`` is its package manager's program, "" if we know none.
-    ``release`` is the version of its kernel."""
+    /dev/net/tun. ``nft`` closes ports. ``release`` is the version of its kernel."""
 
     wg: bool = False
     kernel: bool = False
     program: bool = False
     device: bool = False
     nft: bool = False
-    manager: str = ""
     release: str = ""
 
     @property
@@ -212,7 +208,7 @@ class TunnelFacts:
 
 
 @asks(
-    query_script(_TOOLS, *MANAGERS),
+    query_script(_TOOLS),
     query_script(_RUNNING, INTERFACE),
     # Most hosts have no tunnel, and need not wait for systemd.
     query_file('systemctl show "$2" -p UnitFileState,ActiveState', UNIT_FILE, UNIT),
@@ -252,7 +248,6 @@ def _parse_tools(text: str) -> Tools:
         "program" in words,
         "device" in words,
         "nft" in words,
-        words.get("manager", ""),
         one_line(words.get("release", ""), 60),
     )
 

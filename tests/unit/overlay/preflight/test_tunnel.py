@@ -18,8 +18,9 @@ from overweave.remote.facts.tunnel import INTERFACE, Tools, TunnelFacts
 ALL = {("host1", "host2"): "10.0.0.12:51820", ("host2", "host1"): "10.0.0.11:51820"}
 
 
-def found(check, survey=None, *, tools=None, taken=None, wanted=None):
+def found(check, survey=None, *, tools=None, taken=None, wanted=None, manager="apt-get"):
     site = Site(inventory_of(2, underlay=wanted or "wireguard"))
+    site.boxes["host1"].package_manager = manager
     if tools is not None:
         site.boxes["host1"].tunnel = TunnelFacts(tools)
     pairs = PairFacts(1500, {"host1": HostEnd("10.0.0.11", (taken,) if taken else ())})
@@ -31,7 +32,7 @@ def found(check, survey=None, *, tools=None, taken=None, wanted=None):
     ("tools", "seen"),
     [
         (Tools(nft=True, wg=True, kernel=True), []),
-        (Tools(nft=True, device=True, manager="apt-get"), []),
+        (Tools(nft=True, device=True), []),
         (
             Tools(nft=True, wg=True),
             [
@@ -50,16 +51,30 @@ def found(check, survey=None, *, tools=None, taken=None, wanted=None):
     ],
 )
 def test_a_host_needs_wireguard_or_a_way_to_get_it(tools, seen):
-    assert found(tunnel.tools, tools=tools) == seen
+    assert found(tunnel.tools, tools=tools, manager="apt-get" if tools.device else "") == seen
 
 
 def test_a_package_manager_that_fails_is_quoted():
     survey = Survey(ALL, uninstallable={"host1": "E: Unable to locate package wireguard-tools"})
-    tools = Tools(nft=True, kernel=True, manager="apt-get")
+    tools = Tools(nft=True, kernel=True)
     assert found(tunnel.tools, survey, tools=tools) == [
         "host1: wireguard-tools can't be installed: E: Unable to locate package wireguard-tools "
         "-> see `apt-get install wireguard-tools` on the host"
     ]
+
+
+@pytest.mark.parametrize(
+    ("release", "manager", "fix"),
+    [
+        ("4.18.0-553.el8_10.x86_64", "dnf", "noarch.rpm && dnf install kmod-wireguard wireguard-tools`"),
+        ("5.4.0", "pacman", "see `pacman --sync wireguard-tools wireguard-go` on the host"),
+    ],
+)
+def test_the_remedy_for_missing_packages_fits_the_system(release, manager, fix):
+    survey = Survey(ALL, uninstallable={"host1": "no such package"})
+    tools = Tools(nft=True, device=True, release=release)
+    (finding,) = found(tunnel.tools, survey, tools=tools, manager=manager)
+    assert finding.endswith(fix)
 
 
 @pytest.mark.parametrize(

@@ -84,13 +84,13 @@ def test_the_files_the_unit_and_the_packages_are_read():
     ("words", "tools", "complete"),
     [
         (
-            "wg\nkernel\nnft\nmanager apt-get\n",
-            Tools(wg=True, kernel=True, nft=True, manager="apt-get"),
+            "wg\nkernel\nnft\n",
+            Tools(wg=True, kernel=True, nft=True),
             True,
         ),
         ("wg\nprogram\ndevice\n", Tools(wg=True, program=True, device=True), True),
         ("wg\nprogram\n", Tools(wg=True, program=True), False),
-        ("kernel\nmanager dnf\n", Tools(kernel=True, manager="dnf"), False),
+        ("kernel\n", Tools(kernel=True), False),
         ("", Tools(), False),
     ],
 )
