@@ -101,7 +101,8 @@ def list_(c: FleetContext) -> None:
     for lab in labs:
         for host in lab.hosts:
             address = f"{host.address} (its router)" if host.behind_nat else host.address
-            table.add_row(lab.name, host.name, host.engine, address, "on" if host.running else "OFF")
+            engine = f"{host.engine}, like {profiles.spell(host.like)}" if host.like else host.engine
+            table.add_row(lab.name, host.name, engine, address, "on" if host.running else "OFF")
     terminal.console().print(table)
 
 

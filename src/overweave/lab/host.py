@@ -6,6 +6,7 @@ import os
 import shutil
 import signal
 import uuid
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,7 +15,7 @@ from overweave.core.errors import ConnectionProblem, OverweaveError
 from overweave.core.files import write_atomically
 from overweave.core.frozen import frozen
 
-from . import cgroups, network, packages, process
+from . import cgroups, eth0, network, packages, process
 from .image import Image
 from .recipe import recipe
 from .shell import ENVIRONMENT, must, run
@@ -70,6 +71,11 @@ class LabHost:
     def engine(self) -> str:
         """The name of its recipe."""
         return self.spec.engine(self.number)
+
+    @property
+    def like(self) -> frozenset[str]:
+        """Its profiles."""
+        return self.spec.like(self.number)
 
     @property
     def running(self) -> bool:
@@ -128,11 +134,13 @@ class LabHost:
         words = (self.folder / "upper/etc/ssh/ssh_host_ed25519_key.pub").read_text().split()
         return " ".join(words[:2])
 
-    def prepare(self, authorized_key: str) -> None:
-        """Create the host's disk, with its own identity. Keeps an existing disk."""
+    @property
+    def has_disk(self) -> bool:
+        return (self.folder / "upper/etc/ssh/ssh_host_ed25519_key.pub").exists()
+
+    def prepare(self, authorized_key: str, layers: Sequence[Path]) -> None:
+        """Create the host's disk, with its own identity. ``layers`` are between it and the image."""
         etc = self.folder / "upper/etc"
-        if (etc / "ssh/ssh_host_ed25519_key.pub").exists():
-            return
         shutil.rmtree(self.folder, ignore_errors=True)
         for path in (etc / "ssh", self.folder / "work", self.folder / "root", self.folder / "docker"):
             path.mkdir(parents=True)
@@ -142,7 +150,13 @@ class LabHost:
         if self.spec.count > CROWDED_ABOVE:
             (etc / "systemd/system.conf.d").mkdir(parents=True)
             write_atomically(etc / "systemd/system.conf.d/lab.conf", THRIFTY)
+        write_atomically(self._layers, "".join(f"{layer}\n" for layer in layers))
         packages.offer(etc.parent)
+        if "rhel" in self.like:
+            shutil.rmtree(etc / "apt")
+        if "fresh" in self.like:
+            # The image of a new machine has no package lists.
+            shutil.rmtree(etc.parent / "var/lib/apt")
         fresh = etc / "ssh/fresh"
         must("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", f"root@{self.name}", "-f", str(fresh))
         fresh.rename(etc / "ssh/ssh_host_ed25519_key")
@@ -151,10 +165,13 @@ class LabHost:
     def start(self, lock: int) -> None:
         """Connect a new cable and boot. Returns at once. ``lock`` is the descriptor of the lab's lock."""
         network.plug_in(self.spec, self.number)
+        eth0.hand_over(self.spec.namespace(self.number), self.like, self.folder / "upper/etc")
         for group in self._groups:
             cgroups.make_group(group)
         root, namespace = self.folder / "root", self.spec.namespace(self.number)
-        lower = Image(self.spec.image(self.number)).rootfs
+        # The hosts of an earlier Overweave have no such file.
+        between = self._layers.read_text().split() if self._layers.exists() else []
+        lower = ":".join([*between, str(Image(self.spec.image(self.number)).rootfs)])
         installable = packages.for_suite(recipe(self.engine).suite)
         unified = cgroups.unified() or recipe(self.engine).unified
         layers = f"lowerdir={lower},upperdir={self.folder / 'upper'},workdir={self.folder / 'work'}"
@@ -211,6 +228,10 @@ class LabHost:
     @property
     def _record(self) -> Path:
         return self.folder / "process"
+
+    @property
+    def _layers(self) -> Path:
+        return self.folder / "layers"
 
     @property
     def _groups(self) -> list[Path]:

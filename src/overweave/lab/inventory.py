@@ -18,13 +18,14 @@ def inventory(
 ) -> str:
     """The inventory as YAML. ``hosts`` maps names to addresses, ``archives`` image names to files.
 
-    ``store`` and ``probe`` are names in ``archives``; ``store`` is "" if the lab has none."""
+    ``store`` and ``probe`` are names in ``archives``; ``store`` is "" if the lab has none. Without
+    ``archives`` it names no image."""
     lines = [
         f"ssh: {{user: root, key: {_yaml_string(key)}, known_hosts: {_yaml_string(known_hosts)}}}",
         "hosts:",
         *(f"  {name}: {{address: {address}}}" for name, address in hosts.items()),
     ]
-    return "\n".join(lines) + "\n" + images(store=store, probe=probe, archives=archives)
+    return "\n".join(lines) + "\n" + (images(store=store, probe=probe, archives=archives) if archives else "")
 
 
 def images(*, store: str, probe: str, archives: Mapping[str, Path]) -> str:

@@ -15,7 +15,7 @@ from overweave.core.errors import LabUnavailable, UsageError
 from overweave.core.files import write_atomically
 from overweave.core.frozen import frozen
 
-from . import cgroups, image, network, packages, profiles, recipe, requirements
+from . import cgroups, image, network, packages, profiles, recipe, requirements, stand_ins
 from . import inventory as lab_inventory
 from .host import LabHost
 from .locking import locked
@@ -104,8 +104,8 @@ class Lab:
         it. Without these arguments an existing lab stays as it is. A new lab has 3 hosts, or one for each
         engine or profile, in the next free /24 of 10.96.0.0/16, with `recipe.DEFAULT`, or with
         `profiles.ENGINE` if it has profiles.
-        Returns when every host answers ssh and has an active engine. If it fails or is interrupted, it
-        removes what it made.
+        Returns when every host answers ssh and has an active engine, unless it is fresh. If it fails or is
+        interrupted, it removes what it made.
 
         Raises `LabUnavailable` if this machine can't run a lab, `UsageError` for impossible arguments or ones
         that contradict the existing lab, and `DeadlineExceeded` if a host does not come up.
@@ -142,14 +142,15 @@ class Lab:
         folders = dict(zip(self.spec.engines, self.spec.images, strict=True))
         # The oldest first: an old engine's seccomp filter may block system calls of new programs.
         oldest = [image.Image(Path(folders[engine])) for engine in recipe.RECIPES if engine in folders]
-        images = image.container_images(oldest)
+        fresh = any("fresh" in host.like for host in self.hosts)
+        images = {} if fresh else image.container_images(oldest)
         names = {image.repository(name): name for name in images}
         return lab_inventory.inventory(
             hosts={host.name: host.address for host in self.hosts},
             key=self.key,
             known_hosts=self.known_hosts,
             store=names.get(recipe.store(self.spec.engines), ""),
-            probe=names["busybox"],
+            probe=names.get("busybox", ""),
             archives=images,
         )
 
@@ -191,7 +192,9 @@ class Lab:
         off = [host for host in self.hosts if not host.running]
         if off:
             packages.ensure(progress)
-        _each(off, lambda host: host.prepare(public))
+        new = [host for host in off if not host.has_disk]
+        layers = {host.like: stand_ins.ensure(host.like, progress) for host in new}
+        _each(new, lambda host: host.prepare(public, layers[host.like]))
         self._write_names()
         if off:
             progress(f"starting {len(off)} of {self.spec.count} hosts in {self.spec.subnet}")

@@ -1,4 +1,4 @@
-"""When a host counts as up: its sshd answers and its engine is active."""
+"""When a host counts as up: its sshd answers and its engine is active, if it has one."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from time import monotonic
 
 from overweave.core.errors import DeadlineExceeded, LabUnavailable, OverweaveError
 
+from . import profiles
 from .host import LabHost
 from .waiting import ANEW, wait_for
 
@@ -66,6 +67,7 @@ class BootingHost:
     def __init__(self, host: LabHost) -> None:
         self.host = host
         self.greeted = False
+        self.has_engine: bool | None = None
         self._sshd = Banner(socket.AF_INET, lambda: (host.address, 22), b"", b"SSH-")
         self._engine = Banner(
             socket.AF_UNIX,
@@ -83,12 +85,17 @@ class BootingHost:
                 hint=ANEW,
             )
         self.greeted = self.greeted or self._sshd.answered()
-        if not self.greeted or not self._engine.answered():
+        if not self.greeted:
             return False
         try:
-            return self.host.run(("systemctl", "is-active", "--quiet", "docker.service")).ok
+            if self.has_engine is None:
+                self.has_engine = "fresh" not in self.host.like or self._engine_is("enabled")
+            return not self.has_engine or (self._engine.answered() and self._engine_is("active"))
         except OverweaveError:
             return False
+
+    def _engine_is(self, state: str) -> bool:
+        return self.host.run(("systemctl", f"is-{state}", "--quiet", "docker.service")).ok
 
     def close(self) -> None:
         self._sshd.close()
@@ -114,9 +121,11 @@ def wait_until_up(hosts: Sequence[LabHost], progress: Callable[[str], None]) -> 
                 greeted.setdefault(host.name, monotonic() - begin)
             if up:
                 missing.remove(one)
+                engine = f"engine after {monotonic() - begin:.1f} s" if one.has_engine else "no engine"
+                kind = profiles.spell(host.like) if host.like else host.engine
                 progress(
-                    f"{host.name} ({host.address}, {host.engine}) is up: "
-                    f"ssh after {greeted[host.name]:.1f} s, engine after {monotonic() - begin:.1f} s"
+                    f"{host.name} ({host.address}, {kind}) is up: "
+                    f"ssh after {greeted[host.name]:.1f} s, {engine}"
                 )
         return not missing
 
