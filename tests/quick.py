@@ -6,7 +6,7 @@ import pytest
 
 SLOW = (
     # They read the whole repository, or start pytest; and the first one downloads packages.
-    "unit/test_(package|patterns|second_try|claims|docs_commands|docs_output|hints).py",
+    "unit/test_(package|patterns|second_try|claims|docs_commands|docs_output|hints|named_files).py",
     "unit/scripts/test_site.py",
     # They start an interpreter or a shell script again and again.
     "unit/cli/test_(always_written|collection|usage).py",

@@ -29,6 +29,7 @@ TASKS = (
     "destroy-overlay",
     "doctor",
     "init",
+    "inventory-example",
     "inventory-schema",
     "leave-tunnel",
     "migrate",
@@ -80,7 +81,9 @@ def test_the_list_of_tasks_reads_like_a_table_of_contents(bed, tmp_path, program
 
 
 def test_every_task_tells_its_options(bed):
-    for task in (name for name in TASKS if name not in ("alert-rules", "inventory-schema")):
+    for task in (
+        name for name in TASKS if name not in ("alert-rules", "inventory-example", "inventory-schema")
+    ):
         ran = bed.run("--help", task).ok()
         assert "--inventory=STRING" in ran.out
         assert re.search(r"Example: fab " + task, ran.out)

@@ -72,7 +72,7 @@ def test_it_is_chosen_deployed_and_proven_and_lets_nobody_in_without_a_certifica
     assert (refused.status, refused.said) == (
         4,
         "overweave: these hosts have their store in etcd, and this task needs one in Consul\n"
-        "  -> run `fab store-status` or `fab doctor`; docs/cluster-store/etcd.md lists the tasks for etcd",
+        "  -> run `fab store-status` or `fab doctor`, which work with etcd, too",
     )
 
 

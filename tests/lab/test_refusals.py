@@ -382,7 +382,7 @@ def test_what_is_no_subnet(untouched, subnet, said):
     inventory["network"] = {"subnet": subnet}
     path = untouched.write("i.yml", inventory)
     line = next(n for n, text in enumerate(path.read_text().splitlines(), 1) if "subnet:" in text)
-    said = f"{path}: line {line}: network.subnet: {said}\n  -> see inventory/example.yml"
+    said = f"{path}: line {line}: network.subnet: {said}\n  -> see `fab inventory-example`"
     refused(untouched, "deploy-overlay", inventory=path, status=2, said=said)
 
 
@@ -447,7 +447,7 @@ def test_an_inventory_that_is_not_there(untouched):
         "--inventory",
         "/nowhere.yml",
         status=2,
-        said="/nowhere.yml: no such inventory\n  -> see inventory/example.yml, or give the hosts with -H",
+        said="/nowhere.yml: no such inventory\n  -> see `fab inventory-example`, or give the hosts with -H",
     )
 
 

@@ -80,7 +80,7 @@ def test_an_error_without_a_hint_is_seen():
             EngineError("listing: no", host="h"),
             "h: listing: no\n  -> see `journalctl -u docker` on the host",
         ),
-        (InventoryError("hosts", "is odd"), "hosts: is odd\n  -> see inventory/example.yml"),
+        (InventoryError("hosts", "is odd"), "hosts: is odd\n  -> see `fab inventory-example`"),
         (InventoryError("hosts", "is odd", hint="x"), "hosts: is odd\n  -> x"),
     ],
 )

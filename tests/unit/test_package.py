@@ -41,7 +41,8 @@ def source(tmp_path_factory):
                 ignored = shutil.ignore_patterns("__pycache__", "*.egg-info")
                 shutil.copytree(ROOT / name, folder / name, symlinks=True, ignore=ignored)
             else:
-                shutil.copy(ROOT / name, folder)
+                (folder / name).parent.mkdir(exist_ok=True)
+                shutil.copy(ROOT / name, folder / name)
     who = ("-c", "user.name=test", "-c", "user.email=test@example.org")
     for command in (("init", "--quiet"), ("add", "."), (*who, "commit", "--quiet", "--message", "All")):
         subprocess.run(("git", *command), cwd=folder, check=True)
@@ -119,6 +120,7 @@ def test_the_wheel_runs_where_there_is_no_checkout(dist, install, tasks):
     run = install(str(wheel))
     assert run("overweave", "--version") == f"overweave {__version__}\n"
     assert run("overweave", "--list") == tasks
+    assert "\nhosts:" in run("overweave", "inventory-example")
     assert "Example: overweave status -H" in run("overweave", "help", "status")
     assert "Example: python -m overweave status -H" in run("python", "-m", "overweave", "help", "status")
 

@@ -60,7 +60,7 @@ OUTPUT = {
 }
 """Options of every cluster task."""
 SHORT = {"quiet": ("q",), "verbose": ("v",)}
-MACHINES = {"vagrant": "use the machines of vagrant/ as hosts; --inventory has the other settings"}
+MACHINES = {"vagrant": "use a checkout's Vagrant machines as hosts; --inventory has the other settings"}
 """The option of every cluster task that takes an inventory."""
 REPORTS = (*PROOF, "svg", "timeline")
 """Options that name the file of a report."""

@@ -1,15 +1,17 @@
 """Tasks for inventories: `init` writes the first one, `show-inventory` shows how one is understood, and
-`inventory-schema` prints their schema."""
+two others print an example and the schema."""
 
 from __future__ import annotations
 
 import json
+import re
 import sys
 from pathlib import Path
 
 from overweave.cli.report import given_inventory, terminal
 from overweave.core.errors import UsageError
 from overweave.core.files import write_atomically
+from overweave.core.render import script
 from overweave.core.wording import counted
 from overweave.inventory.schema import schema
 
@@ -18,6 +20,8 @@ from .executor import FleetContext, Section, cluster_task
 from .session import open_session, show
 
 FILE = "inventory/overweave.yml"
+PAGE = re.compile(r": docs/[\w/-]+\.md")
+"""The example links to pages that only a checkout has."""
 
 
 @cluster_task(
@@ -93,6 +97,16 @@ def show_inventory(c: FleetContext, inventory: str | None = None, json: str | No
     read = fleet.read(c.host_names, inventory, may_be_lab=not c.own_ssh_config)
     chosen = read.choose(c.host_names)
     show(given_inventory.given_text(read, chosen), given_inventory.given_data(read, chosen), json)
+
+
+@cluster_task(section=Section.INVENTORY, read_only=True)
+def inventory_example(c: FleetContext) -> None:
+    """
+    Print an inventory that explains every key.
+
+    Example: fab inventory-example > fleet.yml
+    """
+    sys.stdout.write(PAGE.sub("", script("example.yml")))
 
 
 @cluster_task(section=Section.INVENTORY, read_only=True)

@@ -59,7 +59,7 @@ class UsageError(OverweaveError):
 class InventoryError(UsageError):
     """``where`` is the path of the value inside the file, as in ``hosts.web2.address``."""
 
-    usual_hint = "see inventory/example.yml"
+    usual_hint = "see `fab inventory-example`"
 
     def __init__(self, where: str, message: str, *, hint: str = "") -> None:
         super().__init__(f"{where}: {message}" if where else message, hint=hint)

@@ -55,7 +55,7 @@ def bytes_of(path: Path) -> bytes:
             return file.read(SIZE_LIMIT + 1)
     except FileNotFoundError:
         raise BadInventory(
-            "no such inventory", hint="see inventory/example.yml, or give the hosts with -H"
+            "no such inventory", hint="see `fab inventory-example`, or give the hosts with -H"
         ) from None
     except OSError as e:
         raise BadInventory(f"can't be read: {e.strerror}") from e

@@ -32,7 +32,7 @@ def read_inventory(text: str, path: Path | None = None) -> Reading:
     """``path`` is the text's file, for programs that read it themselves. Raises `InventoryError`."""
     text = _without_fence(text)
     if not text.strip():
-        raise BadInventory("is empty", hint="an inventory has at least `hosts:`; see inventory/example.yml")
+        raise BadInventory("is empty", hint="an inventory has at least `hosts:`; see `fab inventory-example`")
     broken_json = None
     if may_be_json(text):
         try:
@@ -104,7 +104,7 @@ def _read_host_list(text: str) -> Reading | None:
                     raise BadInventory(
                         f"'{one_line(word, 60)}' is neither a host nor a key with its value",
                         hint="write one host in each line, or an inventory with `hosts:`; see "
-                        "inventory/example.yml",
+                        "`fab inventory-example`",
                     )
                 parse_address(word)
                 hosts.append(word)

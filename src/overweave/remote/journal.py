@@ -93,7 +93,7 @@ DOCKER_20_10_AGAIN = (
     "install Docker 20.10 again on the host, then `systemctl reset-failed docker; systemctl start docker`"
 )
 """The remedy that keeps everything after an upgrade to an engine without a cluster store."""
-OTHER_REMEDIES = "if you can't, docs/troubleshooting.md has the other ways out of such an upgrade"
+OTHER_REMEDIES = "if you can't, run `fab destroy-overlay`, then `fab deploy-overlay --backend swarm`"
 
 START_AGAIN = "systemctl reset-failed docker docker.socket; systemctl start docker"
 CRASHED = "the engine crashed"

@@ -153,7 +153,15 @@ def test_a_runbook_needs_one_import_of_ours(path):
 
 def test_every_task_that_a_runbook_may_call_is_in_its_one_import():
     names = {task.body.__name__ for name, task in collect(ROOT).tasks.items() if not name.startswith("lab.")}
-    interactive = {"consul_ui", "init", "inventory_schema", "plan_overlay", "show_inventory", "store_token"}
+    interactive = {
+        "consul_ui",
+        "init",
+        "inventory_example",
+        "inventory_schema",
+        "plan_overlay",
+        "show_inventory",
+        "store_token",
+    }
     interactive |= {"alert_rules", "watch"}
     assert names - interactive <= set(re.findall(r"\w+", Path(runbook.__file__).read_text()))
 

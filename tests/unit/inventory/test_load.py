@@ -34,7 +34,7 @@ from overweave.inventory.load import load_fleet, parse_fleet
 from overweave.inventory.yaml_text import Lines, lines_of
 
 EXAMPLE = Path(__file__).parents[3] / "inventory" / "example.yml"
-SEE = "\n  -> see inventory/example.yml"
+SEE = "\n  -> see `fab inventory-example`"
 
 
 def whole(said):
@@ -138,7 +138,7 @@ def test_relative_paths_start_at_the_folder_of_the_file(tmp_path):
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("", "is empty\n  -> an inventory has at least `hosts:`; see inventory/example.yml"),
+        ("", "is empty\n  -> an inventory has at least `hosts:`; see `fab inventory-example`"),
         ("[a, {b: }]", "an inventory is a mapping with the key 'hosts'" + SEE),
         ("{}", "hosts: is missing" + SEE),
         ("hosts: {}", "hosts: is empty"),
@@ -341,7 +341,7 @@ def test_errors_of_a_file_begin_with_its_path(tmp_path):
     with pytest.raises(InventoryError) as caught:
         load_fleet(path)
     assert str(caught.value) == (
-        f"{path}: no such inventory\n  -> see inventory/example.yml, or give the hosts with -H"
+        f"{path}: no such inventory\n  -> see `fab inventory-example`, or give the hosts with -H"
     )
     path.write_text("hosts: {a: {prot: 1}}")
     with pytest.raises(InventoryError) as caught:

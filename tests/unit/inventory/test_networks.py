@@ -16,7 +16,7 @@ from overweave.inventory.load import parse_fleet
 HOSTS = "hosts: {a: , b: , c: }\n"
 LAN = "driver: macvlan, parent: eth0, subnets: "
 
-SEE = "\n  -> see inventory/example.yml"
+SEE = "\n  -> see `fab inventory-example`"
 
 
 def networks(text, more=""):

@@ -250,7 +250,7 @@ def test_a_section_without_anything_in_it_is_as_none():
         (
             "web1 web2\n",
             "line 1: 'web1 web2' is neither a host nor a key with its value"
-            "\n  -> write one host in each line, or an inventory with `hosts:`; see inventory/example.yml",
+            "\n  -> write one host in each line, or an inventory with `hosts:`; see `fab inventory-example`",
         ),
         (
             "hosts:\n  web1:\n    port:22\n",
@@ -303,7 +303,7 @@ def test_a_section_without_anything_in_it_is_as_none():
             '{"Name": "a", "DockerEndpoint": "ssh://a"}\n{"Name": "b"}',
             "hosts.b: has neither `DockerEndpoint` nor `Endpoints`",
         ),
-        (" \n", "is empty\n  -> an inventory has at least `hosts:`; see inventory/example.yml"),
+        (" \n", "is empty\n  -> an inventory has at least `hosts:`; see `fab inventory-example`"),
     ],
 )
 def test_what_can_not_be_read_is_told_by_its_place(text, said, tmp_path):
@@ -312,7 +312,7 @@ def test_what_can_not_be_read_is_told_by_its_place(text, said, tmp_path):
     with pytest.raises(UsageError) as caught:
         load_fleet(file)
     assert str(caught.value) == f"{file}: {said}" + (
-        "" if "\n  -> " in said else "\n  -> see inventory/example.yml"
+        "" if "\n  -> " in said else "\n  -> see `fab inventory-example`"
     )
 
 

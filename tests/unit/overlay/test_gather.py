@@ -66,7 +66,7 @@ def test_hosts_in_no_swarm_may_have_a_store():
 def test_what_works_on_consul_is_refused_where_the_store_is_in_etcd():
     message = (
         "these hosts have their store in etcd, and this task needs one in Consul\n"
-        "  -> run `fab store-status` or `fab doctor`; docs/cluster-store/etcd.md lists the tasks for etcd"
+        "  -> run `fab store-status` or `fab doctor`, which work with etcd, too"
     )
     session = Fleet(2, store={"kind": "etcd"}).session()
     assert refused(gather_for_consul, session) == message

@@ -67,6 +67,5 @@ def refuse_without_consul(fleet: Fleet) -> None:
     if fleet.store.in_etcd:
         raise Refused(
             "these hosts have their store in etcd, and this task needs one in Consul",
-            hint="run `fab store-status` or `fab doctor`; "
-            "docs/cluster-store/etcd.md lists the tasks for etcd",
+            hint="run `fab store-status` or `fab doctor`, which work with etcd, too",
         )

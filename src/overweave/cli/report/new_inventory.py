@@ -29,7 +29,7 @@ COLUMN = 30
 WIDTH = 110
 HEAD = """\
 # An Overweave inventory, made by `fab init` from facts about its hosts. Lines that are commented out show
-# the defaults on these hosts. inventory/example.yml has all keys.
+# the defaults on these hosts. `fab inventory-example` shows all keys.
 # Use it with `fab deploy-overlay --inventory FILE`, or set OVERWEAVE_INVENTORY.
 """
 WORDS = re.compile(
@@ -157,7 +157,7 @@ def _network_section(network: Network, chosen: Mapping[str, Advertise]) -> Itera
 
 def _tunnel_section(resolved: Fleet) -> Iterator[str]:
     """``resolved`` has the tunnel that the hosts have, even if nobody asked for it."""
-    purpose = "a tunnel between the hosts, with the whole overlay inside; docs/tunnel.md"
+    purpose = "a tunnel between the hosts, with the whole overlay inside"
     if resolved.tunnel is None:
         yield _noted("# underlay: wireguard", f"not encrypted; this makes {purpose}")
         return
@@ -177,8 +177,7 @@ def _store_section(wanted: Fleet, resolved: Fleet) -> Iterator[str]:
             yield _noted(f"  {key}: {_yaml_value(value)}", remark)
         return
     mark = "" if resolved.managers else f"{len(resolved.servers)} of {len(resolved.hosts)} hosts run one"
-    none = "a swarm has none; " if resolved.managers else ""
-    yield _noted("# store:", f"{none}docs/cluster-store/store.md")
+    yield _noted("# store:", "a swarm has none" if resolved.managers else "")
     yield _noted(f"#   kind: {used.kind}", "what all engines can have")
     yield _noted(f"#   image: {used.image}", "hosts without a registry: see `images`")
     yield _noted(f"#   servers: {len(resolved.servers) or 3}", mark)
@@ -216,7 +215,7 @@ def _swarm_section(wanted: Fleet, resolved: Fleet) -> Iterator[str]:
     used = (
         f"{len(resolved.managers)} of {len(resolved.hosts)} hosts are managers" if resolved.managers else ""
     )
-    yield _noted("# swarm:", "docs/swarm.md" if resolved.managers else "not used by a store; docs/swarm.md")
+    yield _noted("# swarm:", "" if resolved.managers else "not used by a store")
     yield _noted(f"#   managers: {len(resolved.managers) or 3}", used or "an odd number")
     yield _noted("#   port: 4789", "UDP, of VXLAN; another one needs Docker 19.03")
 

@@ -61,7 +61,7 @@ def gather(session: Session) -> Observed:
     if session.fleet.networks is None:
         raise UsageError(
             "the inventory lists no networks",
-            hint="see inventory/example.yml; `networks: {}` removes those that were made",
+            hint="see `fab inventory-example`; `networks: {}` removes those that were made",
         )
     facts = gather_facts(session)
     fleet = session.fleet

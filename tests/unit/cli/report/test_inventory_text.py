@@ -22,7 +22,7 @@ from overweave.overlay.plan import plan_deployment
 PLAIN = {"store": {}, "images": {}}
 WRITTEN = """\
 # An Overweave inventory, made by `fab init` from facts about its hosts. Lines that are commented out show
-# the defaults on these hosts. inventory/example.yml has all keys.
+# the defaults on these hosts. `fab inventory-example` shows all keys.
 # Use it with `fab deploy-overlay --inventory FILE`, or set OVERWEAVE_INVENTORY.
 
 hosts:
@@ -48,15 +48,15 @@ network:
                               # interfaces
 
 # underlay: wireguard         # not encrypted; this makes a tunnel between the hosts, with the whole overlay
-                              # inside; docs/tunnel.md
+                              # inside
 
-# store:                      # docs/cluster-store/store.md
+# store:
 #   kind: consul              # what all engines can have
 #   image: hashicorp/consul:1.15.4 # hosts without a registry: see `images`
 #   servers: 1                # 1 of 2 hosts run one
 #   backup: {every: daily, keep: 7} # made by each host with a server, by itself
 
-# swarm:                      # not used by a store; docs/swarm.md
+# swarm:                      # not used by a store
 #   managers: 3               # an odd number
 #   port: 4789                # UDP, of VXLAN; another one needs Docker 19.03
 
@@ -157,7 +157,7 @@ def test_what_hosts_can_not_have_is_told_at_each_and_what_auto_takes_of_it():
     assert (
         "auto takes swarm here: host1 has Docker 26.1.5, without a cluster store; NOT all hosts can" in told
     )
-    assert "a swarm has none; docs/cluster-store/store.md" in told
+    assert "a swarm has none" in told
     site.boxes["host2"].running = site.boxes["host3"].installed = True
     _, text = made(site)
     assert text.count("    # manager: true           # a manager of the swarm: chosen by itself\n") == 3

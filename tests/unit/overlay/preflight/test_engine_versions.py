@@ -52,7 +52,7 @@ AGAIN = "install Docker 20.10 again on the host, then `systemctl reset-failed do
     [
         (
             ["host2"],
-            f"{AGAIN}; if you can't, docs/troubleshooting.md has the other ways out of such an upgrade",
+            f"{AGAIN}; if you can't, run `fab destroy-overlay`, then `fab deploy-overlay --backend swarm`",
         ),
         (
             ["host1", "host2", "host3"],

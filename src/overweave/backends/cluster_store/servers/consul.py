@@ -38,7 +38,7 @@ from .health import Server, StoreCluster, counted, needed
 FILES = (WriteFile, WriteSecret, RemoveFile)
 RECOVER = "`fab store-recover-quorum --from HOST`"
 DEPLOY_FIRST = "run `fab deploy-overlay` first"
-OF_ETCD = "see docs/cluster-store/etcd.md"
+OF_ETCD = "`fab destroy-overlay`, `fab deploy-overlay`, then `fab store-restore FILE`"
 FEWEST = 2
 """Servers of a store with an agent on every host; a single server is run in another way."""
 

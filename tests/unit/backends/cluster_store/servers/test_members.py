@@ -211,5 +211,6 @@ def test_what_forbids_it(wanted, how, why):
 def test_without_a_leader_nobody_can_change_the_list():
     (found,) = change.findings(site().facts(), standing(site(), leader=""), Change(add=("host4",)))
     assert str(found.refusal()).endswith(
-        "\n  -> bring the servers back; if they are gone for good: see docs/cluster-store/etcd.md"
+        "\n  -> bring the servers back; if they are gone for good: "
+        "`fab destroy-overlay`, `fab deploy-overlay`, then `fab store-restore FILE`"
     )
