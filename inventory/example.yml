@@ -68,7 +68,7 @@ swarm:
   pool: 10.30.0.0/16          # address pool for networks without a subnet; default: a free range
 
 images:
-  probe: busybox:1.36         # image of the anchors and probes
+  probe: busybox:1.36         # a busybox for the anchors and probes; default: each host makes an image of its own
   archives: {}                # for hosts without a registry: files to upload where an image is missing
     # "hashicorp/consul:1.15.4": images/consul.tar        # `docker save` output, an OCI archive
     # "busybox:1.36":                                     # or a plain tar of a root file system

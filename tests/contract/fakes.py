@@ -315,6 +315,11 @@ class FakeEngine(SwarmPart):
                 pass
             self._images.add(listed_name(image))
 
+    def find_in_registry(self, image):
+        with self._call(f"pulling image {image}") as refuse:
+            if listed_name(image) not in map(listed_name, self._registry):
+                refuse(403, "denied: requested access to the resource is denied")
+
     def pull_image(self, image):
         with self._call(f"pulling image {image}") as refuse:
             if listed_name(image) not in map(listed_name, self._registry):

@@ -92,6 +92,7 @@ CALLS = {
     "containers": lambda e: e.containers(),
     "container": lambda e: e.container("n"),
     "images": lambda e: e.images(),
+    "find_in_registry": lambda e: e.find_in_registry("x:1"),
     "volumes": lambda e: e.volumes(),
     "create_container": lambda e: e.create_container("n", {"Image": "x"}),
     "create_network": lambda e: e.create_network({"Name": "n"}),

@@ -452,28 +452,6 @@ def test_an_inventory_that_is_not_there(untouched):
 
 
 @pytest.mark.long
-def test_an_image_that_is_nowhere(bare):
-    inventory = bare.wanted()
-    del inventory["images"]["archives"]["busybox:1.30.1"]
-    before = bare.state()
-    ran = bare.deploy(inventory=bare.write("i.yml", inventory))
-    assert ran.status == 4, ran
-    for name in ("host1", "host2", "host3"):
-        assert (
-            f"{name}: image busybox:1.30.1 is neither on the host nor in an archive of the inventory, and "
-            'the pull failed: Get "https://registry-1.docker.io/v2/": dial tcp: lookup registry-1.docker.io'
-        ) in ran.said
-    assert (
-        ran.said.count(
-            "  -> run `docker save -o FILE busybox:1.30.1` on a machine that has the image, and add FILE to "
-            "`images: archives:` in the inventory"
-        )
-        == 3
-    )
-    assert bare.state() == before
-
-
-@pytest.mark.long
 def test_an_archive_that_is_not_there(untouched):
     inventory = untouched.wanted()
     inventory["images"]["archives"]["consul:1.8.7"] = "/nowhere/consul.tar"

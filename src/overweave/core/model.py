@@ -244,12 +244,24 @@ class Archive:
     command: tuple[str, ...] = ()
 
 
+OWN_IMAGE = "localhost:0/overweave-probe:1"
+"""The image that each host makes from its own ``sleep``. A swarm's nodes try to pull the image of each task,
+even if they have it. At port 0 that fails at once, and nobody can serve another image there."""
+BUSYBOX = "busybox:1.36"
+"""For proofs with hosts that have no Python. The anchors of earlier versions run it."""
+
+
 @frozen
 class Images:
-    """``probe`` needs busybox's ``sh``, ``ping``, ``nslookup``, ``nc`` and ``awk``."""
+    """``probe`` is the image of anchors and probes. One that the user names must be a busybox."""
 
-    probe: str = "busybox:1.36"
+    probe: str = OWN_IMAGE
     archives: Mapping[str, Archive] = field(default_factory=dict)
+
+    @property
+    def busybox(self) -> str:
+        """An image with ``sh``, ``ping``, ``nslookup``, ``nc`` and ``awk``."""
+        return BUSYBOX if self.probe == OWN_IMAGE else self.probe
 
     def archive_of(self, image: str) -> Archive | None:
         """The archive that has an image, in whatever way either name is written."""

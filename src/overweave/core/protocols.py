@@ -91,6 +91,10 @@ class EngineReader(Protocol):
 
     def images(self) -> list[Json]: ...
 
+    def find_in_registry(self, image: str) -> None:
+        """Raises `EngineError` if the engine can't get the image's manifest from its registry. Engines before
+        17.06 can't be asked, and raise nothing."""
+
     def volumes(self) -> list[Json]: ...
 
     def nodes(self) -> list[Json]:

@@ -37,11 +37,14 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
             tuple(archive.entrypoint),
             tuple(archive.command),
         )
+    images = model.Images(archives=archives)
+    # Earlier versions ran this image by default, so an inventory may have only its archive.
+    unnamed = model.BUSYBOX if images.archive_of(model.BUSYBOX) else images.probe
     fleet = model.Fleet(
         hosts=tuple(hosts),
         network=model.Network(**dict(wanted.network)),
         store=_build_store(wanted.store, wanted.backend),
-        images=model.Images(wanted.images.probe, archives),
+        images=replace(images, probe=wanted.images.probe or unnamed),
         backend=wanted.backend,
         swarm=model.Swarm(**dict(wanted.swarm)),
         tunnel=model.Tunnel(wanted.underlay.port, wanted.underlay.subnet) if wanted.underlay else None,

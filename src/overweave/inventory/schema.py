@@ -15,7 +15,6 @@ from overweave.core.model import (
     AUTO,
     FOLDER_PATTERN,
     NO_JUMP,
-    Images,
     Network,
     Schedule,
     Store,
@@ -236,7 +235,7 @@ class GivenArchive(Model):
 
 
 class GivenImages(Model):
-    probe: _Image = Images.probe
+    probe: _Image | None = None
     archives: dict[_Image, str | GivenArchive] = {}
 
 

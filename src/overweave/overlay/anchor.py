@@ -14,28 +14,33 @@ from __future__ import annotations
 
 from typing import Any
 
-from overweave.core.model import ANCHOR_LABEL, OWN_LOG, SPEC_LABEL, Fleet, spec_digest
+from overweave.core.model import ANCHOR_LABEL, OWN_IMAGE, OWN_LOG, SPEC_LABEL, Fleet, spec_digest
 from overweave.core.names import container_name, valid_name
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Container, Engine
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import RemoveContainer, RunContainer
 
 from .backend import backend_of
+from .images import probe_image
+
+FOREVER = 2**31 - 1
+"""Seconds. Not every `sleep` knows "infinity"."""
 
 
 def name(fleet: Fleet, host: str) -> str:
     return container_name(f"overweave-anchor-{fleet.network.name}", host)
 
 
-def spec(fleet: Fleet) -> dict[str, Any]:
-    """The body of ``POST /containers/create``. It stops by SIGKILL, because a shell as process 1 would delay
-    the engine's own stop by 10 s."""
-    network = fleet.network.name
+def spec(fleet: Fleet, host: HostFacts) -> dict[str, Any]:
+    """The body of ``POST /containers/create``. It stops by SIGKILL, because process 1 ignores SIGTERM, and
+    would delay the engine's own stop by 10 s."""
+    network, image = fleet.network.name, probe_image(fleet, host)
     body: dict[str, Any] = {
-        "Image": fleet.images.probe,
-        "Entrypoint": ["sh", "-c"],
-        "Cmd": ["while :; do sleep 86400; done"],
+        "Image": image,
+        "Entrypoint": ["sleep"] if image == OWN_IMAGE else ["sh", "-c"],
+        "Cmd": [str(FOREVER) if image == OWN_IMAGE else "while :; do sleep 86400; done"],
         "StopSignal": "SIGKILL",
         "HostConfig": {"NetworkMode": network, "RestartPolicy": {"Name": "always"}},
         "NetworkingConfig": {"EndpointsConfig": {network: {}}},
@@ -60,8 +65,9 @@ def anchors(facts: FleetFacts, *, gone: bool, anew: bool) -> list[RemoveContaine
     """
     fleet = facts.fleet
     steps: list[RemoveContainer | RunContainer] = []
-    wanted, closed = spec(fleet), backend_of(fleet).drained(facts)
+    closed = backend_of(fleet).drained(facts)
     for host in fleet.names:
+        wanted = spec(fleet, facts.hosts[host])
         old = () if gone else existing_anchors(fleet, facts.hosts[host].engine)
         if host in closed:
             steps += (RemoveContainer(host, f"its node is set to {closed[host]}", c.name) for c in old)

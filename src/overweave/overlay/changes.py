@@ -138,14 +138,14 @@ def bring_back_anchors(session: Session, plan: Plan, failed: OverweaveError) -> 
 
 
 def _missing_anchors(session: Session, plan: Plan) -> list[RunContainer]:
-    spec = anchor.spec(session.fleet)
+    hosts = session.found.hosts
     removed = {
         step.host: step.name
         for step in plan.steps
         if isinstance(step, RemoveContainer) and step.name == anchor.name(session.fleet, step.host)
     }
     return [
-        RunContainer(host, "it keeps the host in the overlay", name, spec)
+        RunContainer(host, "it keeps the host in the overlay", name, anchor.spec(session.fleet, hosts[host]))
         for host, name in removed.items()
         if unless_gone(session.hosts[host].engine.container, name) is None
     ]

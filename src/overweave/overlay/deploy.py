@@ -7,24 +7,25 @@ from dataclasses import replace
 from functools import partial
 
 from overweave.core.errors import OverweaveError, refuse
-from overweave.core.findings import Finding, Preflight, Severity
+from overweave.core.findings import Finding, Preflight, Severity, refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Batch
+from overweave.core.parallel import meanwhile
 from overweave.overlay.preflight.checks import findings
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.proof_record import is_proven
 from overweave.remote.apply.fleet_context import Done
-from overweave.remote.clients.image_archive import verify
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import Plan, ProvideImage
+from overweave.remote.steps import Plan
 
+from . import image_sources
 from . import plan as overlay_plan
 from .backend import backend_of
 from .converge import converge
 from .gather import gather_facts
 from .gather_details import gather_details
 from .images import missing_archives
-from .layers import folded
+from .layers import folded, rank
 from .plan import plan_deployment
 from .session import Session
 from .tunnel.connections import relays_of
@@ -88,8 +89,10 @@ def deploy(
 def preflight(session: Session, *, replace_network: bool = False) -> tuple[Preflight, FleetFacts]:
     """Find what would break a deployment. Leaves nothing on the hosts."""
     started = session.clock.monotonic()
-    facts = gather_details(session, gather_facts(session))
-    problems = findings(facts, replace_network=replace_network)
+    facts = gather_facts(session)
+    of_images = meanwhile(partial(image_sources.of_deployment, session, facts))
+    facts = gather_details(session, facts)
+    problems = sorted([*of_images(), *findings(facts, replace_network=replace_network)], key=rank)
     for refused in missing_archives(session.fleet):
         problems.insert(0, Finding("images.archive", Severity.ERROR, refused.message, fix=refused.hint))
     if session.hanging:
@@ -126,8 +129,6 @@ def make_deployment(
     for finding in problems or ():
         if finding.severity is Severity.WARNING:
             session.progress(finding.where, finding.line)
-    archives = {step.image: step.archive for step in planned.steps if isinstance(step, ProvideImage)}
-    for image, archive in archives.items():
-        if archive:
-            verify(image, archive)
+    if checked is None:
+        refuse(refusals(image_sources.problems(session, facts, planned.steps)))
     return planned

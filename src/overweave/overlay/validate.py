@@ -5,22 +5,21 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator, Sequence
 
-from overweave.core.errors import refuse
-from overweave.core.image_names import listed_name
 from overweave.overlay.proof.booting import after_boot
 from overweave.overlay.proof.choice import Choice
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.place import refuse_one, refuse_without_network, running_anchors
 from overweave.overlay.proof.run import prove
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import Plan, ProvideImage, Stage, make_plan
+from overweave.remote.steps import Plan, Stage, make_plan
 
-from . import gateway_bridge
+from . import gateway_bridge, python
 from .backend import backend_of
 from .changes import apply_plan
 from .doctor.lower_layers import causes_first, explain_hanging
 from .gather import gather_facts
-from .images import missing_archives
+from .image_sources import lent
+from .images import busybox_for, probe_image, provide
 from .network import has_probes, remove_left_over_probes
 from .session import Session
 
@@ -45,27 +44,29 @@ def validate(session: Session, choice: Choice, facts: FleetFacts | None = None) 
 
 @contextlib.contextmanager
 def probing(session: Session, facts: FleetFacts, *, new: bool, joining: Sequence[str] = ()) -> Iterator[None]:
-    """Prepare the hosts for the proof in the block: remove what a killed proof has left, and bring the
-    probe's image if the proof runs ``new`` containers. ``joining``: hosts that need their gateway bridge."""
-    if not new and not has_probes(facts.hosts.values()):
+    """Prepare the hosts for the proof in the block: remove what a killed proof has left, and lend them the
+    probe's image if the proof runs ``new`` containers, and busybox if a host has no Python. ``joining``:
+    hosts that need their gateway bridge."""
+    fleet, without_python = facts.fleet, python.lacking(facts)
+    if not new and not without_python and not has_probes(facts.hosts.values()):
         yield
         return
-    if new:
-        refuse(missing_archives(session.fleet))
+    running = [name for name in fleet.names if facts.hosts[name].running]
     with session.turn():
         # Since they were gathered, another reader may have brought or removed all of this.
         facts = gather_facts(session) if session.lock.shared else facts
-        image = session.fleet.images.probe
-        running = {name: engine for name, engine in facts.engines.items() if new and engine.running}
-        lacking = [name for name, engine in running.items() if listed_name(image) not in engine.images]
-        archive = session.fleet.images.archive_of(image)
+        images = [
+            *(
+                provide(fleet, n, probe_image(fleet, facts.hosts[n]), "the proof runs it")
+                for n in running
+                if new
+            ),
+            *(busybox_for(fleet, n, without_python) for n in running if without_python),
+        ]
         left_over = tuple(step for host in facts.hosts.values() for step in remove_left_over_probes(host))
-        images = tuple(ProvideImage(name, "the proof runs it", image, archive) for name in lacking)
         bridges = gateway_bridge.make_bridge_first(Plan(), facts, joining)
-        # An empty plan would be in the hosts' audit logs, and routine proofs would rotate the changes away.
-        if plan := make_plan(*bridges.stages, Stage("left over", left_over), Stage("image", images)):
-            apply_plan(session, plan)
-        try:
+        with lent(session, facts, images):
+            # An empty plan would be in the hosts' audit logs, and routine proofs would rotate changes away.
+            if plan := make_plan(*bridges.stages, Stage("left over", left_over)):
+                apply_plan(session, plan)
             yield
-        finally:
-            session.each(lacking, lambda name: session.hosts[name].engine.remove_image(image))

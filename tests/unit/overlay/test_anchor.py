@@ -11,11 +11,11 @@ from overweave.core.model import SPEC_LABEL, Images
 from overweave.overlay import anchor
 from overweave.overlay.plan import plan_deployment
 
-FLEET = Site().fleet
+FLEET, HOST = Site().fleet, Site().facts().hosts["host1"]
 
 
 def test_an_anchor_restarts_with_its_engine_ends_at_once_and_is_on_the_network_only():
-    spec = anchor.spec(FLEET)
+    spec = anchor.spec(FLEET, HOST)
     assert spec["Image"] == "busybox:1.36"
     assert spec["StopSignal"] == "SIGKILL"
     assert spec["HostConfig"] == {
@@ -27,13 +27,13 @@ def test_an_anchor_restarts_with_its_engine_ends_at_once_and_is_on_the_network_o
 
 
 def test_its_digest_changes_with_the_network_and_the_image_and_its_name_with_network_and_host():
-    digest = anchor.spec(FLEET)["Labels"][SPEC_LABEL]
+    digest = anchor.spec(FLEET, HOST)["Labels"][SPEC_LABEL]
     assert digest == "37234e5c74d1b18d", "anchors of earlier deployments would be made anew"
     others = (
         replace(FLEET, network=replace(FLEET.network, name="blue")),
         replace(FLEET, images=Images("busybox:2")),
     )
-    assert digest not in {anchor.spec(other)["Labels"][SPEC_LABEL] for other in others}
+    assert digest not in {anchor.spec(other, HOST)["Labels"][SPEC_LABEL] for other in others}
     assert anchor.name(FLEET, "fd00::1") == "overweave-anchor-overweave-fd00--1"
 
 

@@ -13,7 +13,6 @@ from overweave.core.parallel import Cancel
 from overweave.overlay.changes import bring_back_anchors
 from overweave.overlay.plan import plan_deployment
 from overweave.overlay.session import Session
-from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.lock import FleetLock
 from overweave.remote.steps import RemoveNetwork
 
@@ -25,18 +24,19 @@ def plan():
     """Of two hosts whose network has another subnet."""
     site = deployed(inventory_of(2))
     site.shared["overweave"] = FORMER
-    return site.fleet, plan_deployment(site.facts(), replace_network=True)
+    return site.facts(), plan_deployment(site.facts(), replace_network=True)
 
 
 @pytest.fixture
 def session(tmp_path, plan):
-    fleet, _ = plan
+    facts, _ = plan
+    fleet = facts.fleet
     hosts = {name: FakeHost(Host(name, Access("10.0.0.1")), tmp_path / name) for name in fleet.names}
     for host in hosts.values():
         host.engine = FakeEngine(registry=["busybox:1.36"])
         host.engine.pull_image("busybox:1.36")
     clock = FakeClock()
-    return Session(fleet, FleetFacts(fleet, {}), hosts, Cancel(), clock, lambda *_: None, FleetLock(clock))
+    return Session(fleet, facts, hosts, Cancel(), clock, lambda *_: None, FleetLock(clock))
 
 
 def failed(session, plan):

@@ -260,10 +260,10 @@ def test_images_are_pulled_or_uploaded(hosts, tmp_path):
 
 def test_an_image_that_can_not_be_pulled_is_refused_with_the_way_out(hosts):
     assert error_of(lambda: hosts.do(ProvideImage("b", "why", "x:1")), Refused) == (
-        "b: image x:1 is neither on the host nor in an archive of the inventory, and the pull failed: "
+        "b: image x:1 is neither on the host nor in an archive of the inventory, and can't be pulled: "
         "Get https://registry-1.docker.io/v2/: dial tcp: lookup registry-1.docker.io\n"
-        "  -> run `docker save -o FILE x:1` on a machine that has the image, and add FILE to "
-        "`images: archives:` in the inventory"
+        "  -> run `docker save -o FILE x:1` on a machine that has the image, and add "
+        '`images: {archives: {"x:1": "FILE"}}` to the inventory (`fab init` writes one)'
     )
 
 

@@ -120,7 +120,7 @@ def start_engines_of_store(planner: StorePlanner) -> Iterator[Stage]:
 def pull_images(planner: StorePlanner) -> Stage:
     """Pull the images that no archive brings."""
     fleet, facts = planner.fleet, planner.facts
-    pulls = (s for name in fleet.names for s in provide_images(fleet, facts.hosts[name]) if s.archive is None)
+    pulls = (s for name in fleet.names for s in provide_images(fleet, facts.hosts[name]) if s.pulls)
     return Stage("images from a registry", tuple(pulls))
 
 

@@ -79,7 +79,7 @@ def host_steps(situation: Situation, name: str) -> HostSteps:
     # The boot unit starts with the engine, and takes a second of a processor to find that it has no overlay.
     if not restart or host.uses_store or not host.running:
         files, units = [*files, *units], []
-    uploads = [step for step in provide_images(fleet, host) if step.archive is not None]
+    uploads = [step for step in provide_images(fleet, host) if not step.pulls]
     if not fleet.store.in_engine:
         if situation.keeps_quorum:
             return HostSteps(_beside(uploads, files), engine=[*run, *wait, *restart, *units])

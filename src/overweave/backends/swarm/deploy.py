@@ -142,7 +142,7 @@ def prepare_hosts(planner: SwarmPlanner) -> Stage:
     for name in fleet.names:
         steps += [*remove_left_over_probes(facts.hosts[name]), *record_first_state(facts.hosts[name])]
     for name in fleet.names:
-        steps += (image for image in provide_images(fleet, facts.hosts[name]) if image.archive is None)
+        steps += (image for image in provide_images(fleet, facts.hosts[name]) if image.pulls)
         steps += _equip(planner, name) if planner.manager_now else ()
         address = planner.advertise[name].address
         steps += address_unit.update(fleet.host(name), facts.hosts[name].address_unit, address)
@@ -153,7 +153,7 @@ def _equip(planner: SwarmPlanner, name: str) -> list[Step]:
     """The uploads and the boot unit. Hosts of a new swarm get them while they wait for each other."""
     host = planner.facts.hosts[name]
     return [
-        *(image for image in provide_images(planner.fleet, host) if image.archive is not None),
+        *(image for image in provide_images(planner.fleet, host) if not image.pulls),
         *boot_unit.install(name, host.boot, planner.advertise[name].address, {}),
     ]
 

@@ -221,14 +221,15 @@ def _swarm_section(wanted: Fleet, resolved: Fleet) -> Iterator[str]:
 
 
 def _images_section(images: Images) -> Iterator[str]:
-    purpose = "what the proof runs, once on every host; removed afterwards"
+    purpose = "of anchors and probes; default: each host makes its own"
     if images == Images():
         yield "# images:"
-        yield _noted(f"#   probe: {images.probe}", purpose)
+        yield _noted(f"#   probe: {images.busybox}", purpose)
         yield _noted("#   archives: {}", "for hosts without a registry: image -> file")
         return
     yield "images:"
-    yield _noted(f"  probe: {_yaml_value(images.probe)}", purpose)
+    if images.probe != Images.probe:
+        yield _noted(f"  probe: {_yaml_value(images.probe)}", purpose)
     if images.archives:
         yield _noted("  archives:", "for hosts without a registry: image -> file")
     for image, archive in images.archives.items():

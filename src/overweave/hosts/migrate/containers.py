@@ -112,4 +112,5 @@ def plan_anchor(site: Site, name: str, network: str, *, removed: bool) -> Iterat
         if container.name != own:
             yield RemoveContainer(name, "it is on the old network", container.name)
     exists = any(container.name == own for container in anchors)
-    yield RunContainer(name, "it keeps the host in the overlay", own, anchor.spec(site.fleet), replace=exists)
+    spec = anchor.spec(site.fleet, site.host(name))
+    yield RunContainer(name, "it keeps the host in the overlay", own, spec, replace=exists)

@@ -191,7 +191,7 @@ def hold_addresses(move: Move) -> Stage:
     wanted = {hold: place for name in later for hold, place in _fixed_addresses(site, name).items()}
     steps = (
         RunContainer(
-            first, f"a container that moves later has {address}", hold, _holder(site, network, address)
+            first, f"a container that moves later has {address}", hold, _holder(site, first, network, address)
         )
         for hold, (network, address) in sorted(wanted.items())
         if hold not in existing
@@ -237,8 +237,8 @@ def _fixed_addresses(site: Site, name: str) -> dict[str, tuple[str, str]]:
     }
 
 
-def _holder(site: Site, network: str, address: str) -> dict[str, object]:
-    body = anchor.spec(site.fleet)
+def _holder(site: Site, host: str, network: str, address: str) -> dict[str, object]:
+    body = anchor.spec(site.fleet, site.host(host))
     del body["Labels"]
     body["HostConfig"] = body["HostConfig"] | {"NetworkMode": network}
     body["NetworkingConfig"] = {"EndpointsConfig": {network: {"IPAMConfig": {"IPv4Address": address}}}}

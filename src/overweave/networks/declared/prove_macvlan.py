@@ -10,6 +10,7 @@ from overweave.core.declared_networks import MACVLAN, ON_PARENT, WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.overlay.addresses import known_addresses
+from overweave.overlay.images import probe_image
 from overweave.overlay.proof import pairs
 from overweave.overlay.proof.choice import ISOLATION, Choice
 from overweave.overlay.proof.matrix import Cause, Matrix, Outside
@@ -124,7 +125,8 @@ def prove_wire(
         network_id=ids[names[0]],
         mtu=mtu,
         vteps={name: advertise[name].address for name in names},
-        image=fleet.images.probe,
+        images={name: probe_image(fleet, facts.hosts[name]) for name in names},
+        busybox=fleet.images.busybox,
         avoid={target.label: target.address for target in outside},
     )
     chosen = replace(choice, names=(*checks, ISOLATION), fresh=True)

@@ -9,13 +9,14 @@ from statistics import median_low
 from overweave.core.findings import Finding, error, warning
 from overweave.core.image_names import listed_name
 from overweave.core.printable import one_line
+from overweave.overlay.images import probe_image
 from overweave.remote.facts.disks import LOGS
 from overweave.remote.facts.fleet import FleetFacts
 
 MEGA = 1_000_000
 STORE_IMAGE = 300 * MEGA
 PROBE_IMAGE = 20 * MEGA
-"""How many bytes the engine needs at least for Consul's image and for busybox: the upload and the layers."""
+"""How many bytes the engine needs at least for Consul's image and the probe's: the upload and the layers."""
 AMPLE = 500 * MEGA
 FILES = 4 * MEGA
 """How many bytes small files need: a drop-in, records, an audit log, and those of containers."""
@@ -32,7 +33,7 @@ def _lack_of_space(facts: FleetFacts, name: str) -> Iterator[Finding]:
     fleet = facts.fleet
     images = facts.engines[name].images if name in facts.engines else frozenset()
     need = 0
-    if listed_name(fleet.images.probe) not in images:
+    if listed_name(probe_image(fleet, facts.hosts[name])) not in images:
         need += PROBE_IMAGE
     if name in fleet.agents and listed_name(fleet.store.image) not in images:
         need += STORE_IMAGE

@@ -31,12 +31,13 @@ def run_checks(
     endpoints: Mapping[str, ProbeEndpoint],
     wanted: Mapping[tuple[str, str], tuple[str, ...]],
     *,
+    containers: Mapping[str, str],
     port: int,
     mtu: int,
     cancel: Cancel,
 ) -> dict[tuple[str, str], dict[str, Verdict]]:
-    """Make those ``wanted`` checks of each pair that busybox can make. `server` must run at the containers'
-    addresses."""
+    """Make those ``wanted`` checks of each pair that busybox can make. ``containers`` are busyboxes in the
+    network namespaces of the ``endpoints``, by host, and run `server`."""
 
     def of_host(host: str) -> dict[str, dict[str, Verdict]]:
         names = list(endpoints)
@@ -45,7 +46,7 @@ def run_checks(
         peers = [endpoints[name] for name in names[at + 1 :] + names[:at] if (host, name) in wanted]
         arguments = client_arguments(port, mtu, [(peer.name, peer.address) for peer in peers])
         # The exit code is that of the last check, which may be red.
-        done = writers[host].do(change_script(f"{EXEC} || :", endpoints[host].name, CLIENT, *arguments))
+        done = writers[host].do(change_script(f"{EXEC} || :", containers[host], CLIENT, *arguments))
         return parse_verdicts(done.stdout)
 
     verdicts = each(endpoints, of_host, cancel=cancel).all()

@@ -49,12 +49,13 @@ def prove(
     chosen = wanted_checks(hosts, choice)
     avoid = place.avoid if choice.isolation else {}
     on_anchors = not choice.fresh and place.anchors.keys() == writers.keys()
-    port = secrets.choice(busybox.PORTS)
     with contextlib.ExitStack() as stack:
 
-        def start_probes(modes: Mapping[str, str]) -> Mapping[str, str]:
+        def start_probes(
+            modes: Mapping[str, str], images: Mapping[str, str], port: int = 0
+        ) -> Mapping[str, str]:
             return stack.enter_context(
-                probes.running_probes(writers, modes, image=place.image, port=port, cancel=cancel)
+                probes.running_probes(writers, modes, images=images, port=port, cancel=cancel)
             )
 
         def find_endpoint(host: str) -> ProbeEndpoint:
@@ -62,7 +63,9 @@ def prove(
 
         if not on_anchors:
             progress("", f"proof: a probe container on each of {len(hosts)} hosts")
-        names = place.anchors if on_anchors else start_probes(dict.fromkeys(hosts, place.network))
+        names = (
+            place.anchors if on_anchors else start_probes(dict.fromkeys(hosts, place.network), place.images)
+        )
         namespaces = meanwhile(lambda: gather_namespaces(writers, place, cancel))
         endpoints = each(hosts, find_endpoint, cancel=cancel).all()
         if chosen:
@@ -93,12 +96,13 @@ def prove(
             lacking = ", ".join(sorted(answers.no_python))
             progress("", f"no Python on {lacking}: checking these pairs with busybox")
             reduced = _without_python(chosen, answers.no_python)
-            if on_anchors:
-                # In the anchors' namespaces, because engines confuse containers that had an address one after
-                # the other (moby#52661).
-                start_probes({host: f"container:{name}" for host, name in names.items()})
+            # In the endpoints' namespaces, because engines confuse containers that had an address one after
+            # the other (moby#52661).
+            modes = {host: f"container:{name}" for host, name in names.items()}
+            port = secrets.choice(busybox.PORTS)
+            containers = start_probes(modes, dict.fromkeys(hosts, place.busybox), port)
             measured = busybox.run_checks(
-                writers, endpoints, reduced, port=port, mtu=place.mtu, cancel=cancel
+                writers, endpoints, reduced, containers=containers, port=port, mtu=place.mtu, cancel=cancel
             )
             wanted, verdicts = chosen | reduced, {**verdicts, **measured}
         traffic = stop_watching()

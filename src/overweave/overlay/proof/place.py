@@ -15,6 +15,7 @@ from overweave.overlay import anchor
 from overweave.overlay.addresses import addresses, known_addresses, vxlan_port
 from overweave.overlay.backend import backend_of
 from overweave.overlay.dead_engine import last_words
+from overweave.overlay.images import probe_image
 from overweave.overlay.network import container_mtu, underlay_mtu
 from overweave.overlay.session import Session
 from overweave.remote.facts.engine import NetworkFact
@@ -36,15 +37,17 @@ class Place:
 
     ``mtu`` in bytes is the containers', ``underlay_mtu`` what the underlay needs for it, 0 where that is not
     measured. ``vteps`` are the hosts' advertised addresses. ``anchors`` are the names of the anchor
-    containers, by host; ``image`` is for probes where there are none. ``avoid`` are addresses that
-    must not answer from the network, by name. ``encryption``: None if the network is not said to be
-    encrypted, or if nobody wants to know. ``closed``: see `Backend.drained`."""
+    containers, by host; ``images`` are for probes where there are none, and ``busybox`` is for pairs without
+    Python. ``avoid`` are addresses that must not answer from the network, by name. ``encryption``: None if
+    the network is not said to be encrypted, or if nobody wants to know. ``closed``: see
+    `Backend.drained`."""
 
     network: str
     network_id: str
     mtu: int
     vteps: Mapping[str, str]
-    image: str
+    images: Mapping[str, str]
+    busybox: str
     anchors: Mapping[str, str] = field(default_factory=dict)
     avoid: Mapping[str, str] = field(default_factory=dict)
     underlay_mtu: int = 0
@@ -110,7 +113,8 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
         underlay_mtu=underlay_mtu(network_fact, (a.address for a in advertise.values())),
         vteps={name: a.address for name, a in advertise.items()} | backend.routers(facts),
         closed=closed,
-        image=fleet.images.probe,
+        images={name: probe_image(fleet, facts.hosts[name]) for name in fleet.names},
+        busybox=fleet.images.busybox,
         anchors=anchors,
         avoid=_other_addresses(session, facts, network_fact) if choice.isolation else {},
         encryption=_encryption(facts, network_fact) if choice.clear else None,

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import IPv4Address
 from secrets import token_hex
 from typing import Any
 
-from overweave.core.errors import OverweaveError
+from overweave.core.errors import EngineError, OverweaveError
 from overweave.core.model import OWN_LOG, PROBE_LABEL
 from overweave.core.names import container_name
 from overweave.core.parallel import Cancel, each
@@ -24,13 +24,22 @@ LIFETIME = 600
 """Seconds after which a probe ends by itself, should nobody remove it."""
 
 
+def command(programs: Sequence[str]) -> list[str]:
+    """What a probe runs. Only ``programs`` need a shell, which a host's own image lacks."""
+    if not programs:
+        return ["sleep", str(LIFETIME)]
+    return ["sh", "-c", " & ".join((*programs, f"exec sleep {LIFETIME}"))]
+
+
 def probe_spec(image: str, mode: str, run: str, port: int) -> dict[str, Any]:
     """The body of ``POST /containers/create``: on the network ``mode``, or in the namespace of the container
-    that ``container:NAME`` names. The probe removes itself when it ends."""
+    that ``container:NAME`` names. With a ``port``, it runs busybox's `server` there. The probe removes itself
+    when it ends."""
+    program, *arguments = command([server(port)] if port else [])
     return {
         "Image": image,
-        "Entrypoint": ["sh", "-c"],
-        "Cmd": [f"{server(port)} & exec sleep {LIFETIME}"],
+        "Entrypoint": [program],
+        "Cmd": arguments,
         "Labels": {PROBE_LABEL: run},
         "HostConfig": {
             "NetworkMode": mode,
@@ -43,7 +52,12 @@ def probe_spec(image: str, mode: str, run: str, port: int) -> dict[str, Any]:
 
 @contextlib.contextmanager
 def running_probes(
-    writers: Mapping[str, Writer], modes: Mapping[str, str], *, image: str, port: int, cancel: Cancel
+    writers: Mapping[str, Writer],
+    modes: Mapping[str, str],
+    *,
+    images: Mapping[str, str],
+    port: int = 0,
+    cancel: Cancel,
 ) -> Iterator[dict[str, str]]:
     """The name of a probe on every host, for the length of a block. ``modes``: see `probe_spec`. Raises if
     one can't be started."""
@@ -53,7 +67,12 @@ def running_probes(
 
     def start(host: str) -> None:
         engine = writers[host].engine
-        engine.create_container(names[host], probe_spec(image, modes[host], run, port))
+        try:
+            engine.create_container(names[host], probe_spec(images[host], modes[host], run, port))
+        except EngineError as e:
+            if "No such image" in e.message:
+                e.hint = "`fab deploy-overlay` brings the image"
+            raise
         engine.start_container(names[host])
 
     try:

@@ -9,12 +9,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from overweave.core.command import Secret
-from overweave.core.errors import EngineError
+from overweave.core.errors import EngineError, EngineSilent
 from overweave.core.image_names import listed_name, parse_image_name
 from overweave.core.model import MANAGER_PORT, Archive, Host
 from overweave.core.printable import one_line
 from overweave.core.protocols import Json, Recorder, unrecorded
 from overweave.remote.facts.engine import parse_images
+from overweave.remote.facts.parsing import nested
 
 from . import image_archive
 from .calls import OpenStream, recorded
@@ -23,7 +24,7 @@ from .image_archive import Form
 if TYPE_CHECKING:
     from .engine_sdk import Client
 
-FIRST_TO_WAIT_FOR_REMOVAL = "1.30"
+FIRST_TO_WAIT_FOR_REMOVAL = FIRST_TO_ASK_REGISTRIES = "1.30"
 """The version of the API in 17.06."""
 
 
@@ -81,6 +82,15 @@ class EngineApi:
         with self._call("listing images") as client:
             return list(client.images())
 
+    def find_in_registry(self, image: str) -> None:
+        doing = f"pulling image {image}"
+        try:
+            with self._call(doing) as client:
+                if client.has_version(FIRST_TO_ASK_REGISTRIES):
+                    client.find_in_registry(listed_name(image))
+        except EngineSilent as e:
+            raise EngineError(f"{doing}: its registry does not answer", host=self._host.name) from e
+
     def volumes(self) -> list[Json]:
         with self._call("listing volumes") as client:
             return list(client.volumes()["Volumes"] or [])
@@ -120,8 +130,10 @@ class EngineApi:
         """Read what an engine reports while it works. Its status is 200 by then, so an error comes as one of
         these reports."""
         for answer in answers:
-            if "error" in answer:
-                raise EngineError(f"{doing}: {one_line(answer['error'])}", host=self._host.name)
+            # API 1.48 has deprecated "error".
+            if "errorDetail" in answer or "error" in answer:
+                reason = nested(answer, "errorDetail", "message") or answer.get("error") or "it failed"
+                raise EngineError(f"{doing}: {one_line(reason)}", host=self._host.name)
 
     def _has(self, image: str) -> bool:
         return listed_name(image) in parse_images(self.images())

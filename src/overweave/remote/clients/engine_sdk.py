@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 import docker
+import docker.auth
 import docker.credentials
 import docker.errors
 import docker.utils
@@ -25,6 +26,8 @@ SECONDS = 120
 """How long one call may stay silent, as when an image is pulled, loaded or unpacked on a slow disk."""
 READ_SECONDS = 30
 """The same for a call that only reads."""
+REGISTRY_SECONDS = 20
+"""The same for a look-up in a registry. An engine gives up on a silent one after 15 s, and says why."""
 
 
 class Client(StreamSession, docker.APIClient):  # type: ignore[misc]
@@ -51,6 +54,12 @@ class Client(StreamSession, docker.APIClient):  # type: ignore[misc]
 
     def get_json(self, path: str) -> Json:
         return self._result(self._get(self._url(path)), json=True)
+
+    def find_in_registry(self, image: str) -> None:
+        """With the operator's login, as a pull has it."""
+        login = docker.auth.get_config_header(self, docker.auth.resolve_repository_name(image)[0])
+        url, headers = self._url("/distribution/{0}/json", image), {"X-Registry-Auth": login} if login else {}
+        self._raise_for_status(self._get(url, headers=headers, timeout=REGISTRY_SECONDS))
 
     def send_json(self, path: str, body: Mapping[str, Json], **params: Any) -> Json:
         response = self._post_json(self._url(path), data=dict(body), params=params)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 import tarfile
@@ -11,12 +12,14 @@ from enum import Enum, auto
 from overweave.core.errors import UsageError
 from overweave.core.image_names import listed_name, parse_image_name
 from overweave.core.model import Archive
+from overweave.core.printable import one_line
 from overweave.remote.facts.parsing import NONSENSE
 
 from . import oci_layout
 
 PROGRAMS = re.compile(r"(?:usr/(?:local/)?)?s?bin/[^/]+")
 """Where a root file system has its programs."""
+ELF_MACHINES = {3: "386", 21: "ppc64le", 22: "s390x", 40: "arm", 62: "amd64", 183: "arm64", 243: "riscv64"}
 UNREADABLE = (OSError, EOFError, tarfile.TarError, *NONSENSE)
 
 
@@ -31,6 +34,16 @@ class Form(Enum):
 
 def verify(image: str, archive: Archive) -> Form:
     """Find out what an archive is. Raises `UsageError` if it can't be read, or does not have that image."""
+    return _inspect(image, archive)[0]
+
+
+def architectures(image: str, archive: Archive) -> frozenset[str]:
+    """Those for which an archive has the image; none if it does not say. Raises like `verify`."""
+    found = _inspect(image, archive)[1]
+    return frozenset() if "" in found else frozenset(one_line(name, 20) for name in found)
+
+
+def _inspect(image: str, archive: Archive) -> tuple[Form, list[str]]:
     name = parse_image_name(image)
     if name.digest:
         raise UsageError(
@@ -40,16 +53,16 @@ def verify(image: str, archive: Archive) -> Form:
         )
     try:
         with tarfile.open(archive.path) as tar:
-            files = oci_layout.files_in(tar, until="manifest.json")
+            files = oci_layout.files_in(tar)
             if manifest := files.get("manifest.json"):
-                is_there, form = _is_listed(image, oci_layout.read_json(tar, manifest)), Form.SAVED
+                form, found = _of_saved(tar, files, image, oci_layout.read_json(tar, manifest))
             elif oci_layout.MARK in files:
-                is_there, form = bool(oci_layout.find_image(tar, files, image)), Form.LAYOUT
+                form, found = Form.LAYOUT, [m.architecture for m in oci_layout.find_image(tar, files, image)]
             else:
-                is_there, form = True, Form.TREE
+                form, found = Form.TREE, [_of_programs(tar, files)]
     except UNREADABLE as e:
         raise unreadable(image, archive, e) from e
-    if not is_there:
+    if not found:
         raise holds_another(image, archive)
     if form is Form.TREE and not _has_programs(files, archive):
         raise UsageError(
@@ -57,16 +70,36 @@ def verify(image: str, archive: Archive) -> Form:
             "folder `bin` or `usr/bin` with programs",
             hint=_hint(image, archive),
         )
-    return form
+    return form, found
 
 
-def _is_listed(image: str, images: object) -> bool:
-    tags = [
-        tag
-        for entry in (images if isinstance(images, list) else [])
-        for tag in (entry.get("RepoTags") if isinstance(entry, dict) else None) or []
+def _of_saved(
+    tar: tarfile.TarFile, files: oci_layout.Files, image: str, entries: object
+) -> tuple[Form, list[str]]:
+    configs = [
+        files.get(entry.get("Config", ""))
+        for entry in (entries if isinstance(entries, list) else [])
+        if isinstance(entry, dict)
+        and listed_name(image) in {listed_name(t) for t in entry.get("RepoTags") or () if isinstance(t, str)}
     ]
-    return listed_name(image) in {listed_name(tag) for tag in tags if isinstance(tag, str)}
+    if configs and oci_layout.MARK in files:
+        # With containerd's image store, `docker save` writes every architecture that it has into the layout,
+        # and only one into manifest.json.
+        with contextlib.suppress(*NONSENSE):
+            if len(found := {m.architecture for m in oci_layout.find_image(tar, files, image)}) > 1:
+                return Form.LAYOUT, sorted(found)
+    return Form.SAVED, [(c and oci_layout.read_json(tar, c).get("architecture")) or "" for c in configs]
+
+
+def _of_programs(tar: tarfile.TarFile, files: Mapping[str, tarfile.TarInfo]) -> str:
+    """The architecture in the ELF header of a root file system's first program; "" if there is none."""
+    for name, member in files.items():
+        if PROGRAMS.fullmatch(name) and member.isfile() and (file := tar.extractfile(member)):
+            header = file.read(20)
+            if header.startswith(b"\x7fELF"):
+                machine = int.from_bytes(header[18:], "big" if header[5:6] == b"\2" else "little")
+                return ELF_MACHINES.get(machine, "")
+    return ""
 
 
 def _has_programs(files: Mapping[str, tarfile.TarInfo], archive: Archive) -> bool:

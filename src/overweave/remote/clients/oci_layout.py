@@ -31,15 +31,9 @@ class Manifest:
     layers: tuple[str, ...]
 
 
-def files_in(tar: tarfile.TarFile, *, until: str = "") -> Files:
-    """Everything in an archive by its path, or only what comes up to the file ``until``."""
-    files = {}
-    for member in tar:
-        name = member.name.removeprefix("./").strip("/")
-        files[name] = member
-        if name == until:
-            break
-    return files
+def files_in(tar: tarfile.TarFile) -> Files:
+    """Everything in an archive by its path."""
+    return {member.name.removeprefix("./").strip("/"): member for member in tar}
 
 
 def read_json(tar: tarfile.TarFile, member: tarfile.TarInfo) -> Any:
@@ -81,7 +75,9 @@ def _manifests(tar: tarfile.TarFile, files: Files, entry: Mapping[str, Any]) -> 
     content = read_json(tar, _blob(files, entry["digest"]))
     if "manifests" in content:
         for inner in content["manifests"]:
-            yield from _manifests(tar, files, inner)
+            # An engine saves the whole list, and of its images those that it has pulled.
+            if _path(inner["digest"]) in files:
+                yield from _manifests(tar, files, inner)
         return
     config = content["config"]["digest"]
     architecture = platform.get("architecture") or read_json(tar, _blob(files, config)).get("architecture")
@@ -92,7 +88,11 @@ def _manifests(tar: tarfile.TarFile, files: Files, entry: Mapping[str, Any]) -> 
 
 
 def _blob(files: Files, digest: str) -> tarfile.TarInfo:
-    return _file(files, f"blobs/{digest.replace(':', '/')}")
+    return _file(files, _path(digest))
+
+
+def _path(digest: str) -> str:
+    return f"blobs/{digest.replace(':', '/')}"
 
 
 def _file(files: Files, name: str) -> tarfile.TarInfo:

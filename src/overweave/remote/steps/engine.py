@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import re
 import shlex
 from collections.abc import Mapping
@@ -12,8 +13,9 @@ from ipaddress import IPv4Address
 from overweave.core.command import change_script
 from overweave.core.errors import CommandFailed, EngineError, OverweaveError, Refused
 from overweave.core.frozen import frozen
-from overweave.core.model import Archive
+from overweave.core.model import OWN_IMAGE, Archive
 from overweave.core.protocols import Writer, unless_gone
+from overweave.core.render import script
 from overweave.remote.facts.docker_unit import UNIT
 from overweave.remote.gossip.exchange import view
 from overweave.remote.lock import do_restarting
@@ -132,17 +134,23 @@ class UpgradeEngine(HostStep):
 
 @frozen
 class ProvideImage(HostStep):
-    """Upload an image from an archive, or pull it if ``archive`` is None."""
+    """Upload an image from an archive. Without one, make `OWN_IMAGE` on the host, and pull any other.
+    ``otherwise`` is what the user can do so that the image is not needed."""
 
     image: str
     archive: Archive | None = None
+    otherwise: str = ""
 
     def __str__(self) -> str:
-        return f"upload image {self.image}" if self.archive else f"pull image {self.image}"
+        return f"{'upload' if self.archive else 'pull' if self.pulls else 'make'} image {self.image}"
+
+    @property
+    def pulls(self) -> bool:
+        return self.archive is None and self.image != OWN_IMAGE
 
     def run(self, context: StepContext) -> None:
         if self.archive is None:
-            return self._pull(context)
+            return self._pull(context) if self.pulls else self._make(context)
         shown = 0
 
         def show_progress(sent: int, size: int) -> None:
@@ -158,14 +166,29 @@ class ProvideImage(HostStep):
         try:
             context.engine(self.host).pull_image(self.image)
         except EngineError as e:
-            reason = e.message.removeprefix(f"pulling image {self.image}: ")
-            raise Refused(
-                f"image {self.image} is neither on the host nor in an archive of the inventory, and the pull "
-                f"failed: {reason}",
-                host=self.host,
-                hint=f"run `docker save -o FILE {self.image}` on a machine that has the image, and add "
-                "FILE to `images: archives:` in the inventory",
-            ) from e
+            message, hint = self.unavailable(e)
+            raise Refused(message, host=self.host, hint=hint) from e
+
+    def unavailable(self, error: EngineError) -> tuple[str, str]:
+        """The message and the remedy for an error of the image's registry."""
+        reason = error.message.removeprefix(f"pulling image {self.image}: ")
+        entry = json.dumps({self.image: "FILE"})
+        archive = (
+            f"run `docker save -o FILE {self.image}` on a machine that has the image, and add "
+            f"`images: {{archives: {entry}}}` to the inventory (`fab init` writes one)"
+        )
+        return (
+            f"image {self.image} is neither on the host nor in an archive of the inventory, and can't be "
+            f"pulled: {reason}",
+            "; or ".join(filter(None, (self.otherwise, archive))),
+        )
+
+    def _make(self, context: StepContext) -> None:
+        try:
+            context.do(self.host, change_script(script("make-image.sh"), self.image))
+        except CommandFailed as e:
+            hint = "fix the cause, or name a busybox image under `images: probe:` in the inventory"
+            raise CommandFailed(str(self), e.status, e.output, host=self.host, hint=hint) from e
 
     def undo(self) -> UndoRecord:
         return UndoRecord("engine", _REMOVE_IMAGE.format(shlex.quote(self.image)))

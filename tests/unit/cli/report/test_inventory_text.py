@@ -61,7 +61,7 @@ network:
 #   port: 4789                # UDP, of VXLAN; another one needs Docker 19.03
 
 # images:
-#   probe: busybox:1.36       # what the proof runs, once on every host; removed afterwards
+#   probe: busybox:1.36       # of anchors and probes; default: each host makes its own
 #   archives: {}              # for hosts without a registry: image -> file
 
 # Overlays that are there already, and are left alone; `fab networks` shows all networks:

@@ -260,7 +260,8 @@ def test_one_exec_a_host_begins_with_the_host_after_it_and_leaves_out_what_is_no
     stands = {n: ProbeEndpoint(n, f"probe-{n}", f"10.211.0.{i}", 1) for i, n in enumerate(hosts, start=1)}
     wanted = {(a, b): ("dns", "tcp", "udp") for a in "abc" for b in "abc" if a != b}
     del wanted["c", "b"]
-    found = run_checks(hosts, stands, wanted, port=20070, mtu=1450, cancel=Cancel())
+    containers = {name: endpoint.name for name, endpoint in stands.items()}
+    found = run_checks(hosts, stands, wanted, containers=containers, port=20070, mtu=1450, cancel=Cancel())
     assert hosts["a"].asked == [("probe-b", "10.211.0.2"), ("probe-c", "10.211.0.3")]
     assert hosts["b"].asked == [("probe-c", "10.211.0.3"), ("probe-a", "10.211.0.1")]
     assert hosts["c"].asked == [("probe-a", "10.211.0.1")]

@@ -46,7 +46,9 @@ def hosts(tmp_path):
 @contextlib.contextmanager
 def start(hosts, cancel=None):
     modes = dict.fromkeys(hosts, "blue")
-    with running_probes(hosts, modes, image=IMAGE, port=20070, cancel=cancel or Cancel()) as names:
+    with running_probes(
+        hosts, modes, images=dict.fromkeys(hosts, IMAGE), port=20070, cancel=cancel or Cancel()
+    ) as names:
         yield {host: find_endpoint(hosts[host].engine, host, name, "blue") for host, name in names.items()}
 
 
@@ -101,13 +103,13 @@ def test_they_are_removed_after_an_error_and_after_ctrl_c(hosts):
 def test_a_server_beside_a_container_that_stands_takes_no_address(hosts):
     with start(hosts) as stands:
         before, beside = there(hosts), {host: f"container:{s.name}" for host, s in stands.items()}
-        with running_probes(hosts, beside, image=IMAGE, port=20071, cancel=Cancel()):
+        with running_probes(hosts, beside, images=dict.fromkeys(hosts, IMAGE), port=20071, cancel=Cancel()):
             (new,) = set(there({"a": hosts["a"]})) - set(before)
             found = hosts["a"].engine.container(new[1:])
             assert found["State"]["Running"]
             assert found["NetworkSettings"]["Networks"] == {}
         assert there(hosts) == before
-    gone = running_probes(hosts, beside, image=IMAGE, port=20071, cancel=Cancel())
+    gone = running_probes(hosts, beside, images=dict.fromkeys(hosts, IMAGE), port=20071, cancel=Cancel())
     with pytest.raises(OverweaveError, match=r"a: starting container overweave-probe-[0-9a-f]{8}-a: No such"):
         gone.__enter__()
     assert there(hosts) == [], "what was made and could not be started is removed, too"
@@ -118,7 +120,9 @@ def test_a_probe_removes_itself_and_ends_by_itself():
     assert made["HostConfig"]["AutoRemove"]
     assert made["HostConfig"]["NetworkMode"] == "blue"
     assert made["Labels"] == {PROBE_LABEL: "0123abcd"}
-    assert made["Cmd"] == [f"nc -ll -p 20070 -e cat & exec sleep {LIFETIME}"]
+    assert made["Entrypoint"] + made["Cmd"] == ["sh", "-c", f"nc -ll -p 20070 -e cat & exec sleep {LIFETIME}"]
+    plain = probe_spec(IMAGE, "blue", "0123abcd", 0)
+    assert plain["Entrypoint"] + plain["Cmd"] == ["sleep", str(LIFETIME)]
 
 
 class Told:

@@ -211,7 +211,17 @@ class Fleet:
             self.stands[name] = its
 
     def prove(self, choice=OVERLAY_ONLY, cancel=None, avoid=AVOID, encryption=None):
-        place = Place("blue", self.id, MTU, VTEPS, IMAGE, self.stands, avoid, encryption=encryption)
+        place = Place(
+            "blue",
+            self.id,
+            MTU,
+            VTEPS,
+            dict.fromkeys(self.hosts, IMAGE),
+            IMAGE,
+            self.stands,
+            avoid,
+            encryption=encryption,
+        )
         return prove(
             self.hosts,
             place,

@@ -24,14 +24,13 @@ from overweave.core.errors import Refused, StoreError, refuse
 from overweave.core.findings import Finding, refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.overlay import images
+from overweave.overlay import image_sources, images
 from overweave.overlay.roles import check_host, default_servers
 from overweave.overlay.session import Session
 from overweave.remote.apply.fleet_context import Done
-from overweave.remote.clients.image_archive import verify
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.store import consul as store_facts
-from overweave.remote.steps import Plan, ProvideImage
+from overweave.remote.steps import Plan
 
 from . import consul as change
 from . import etcd as members
@@ -185,10 +184,7 @@ def make_upgrade(session: Session, wanted: Fleet, image: str) -> Planned:
     fleet = replace(session.fleet, store=replace(session.fleet.store, image=image))
     refuse(images.missing_archives(fleet))
     plan = upgrade.plan(facts, cluster, image)
-    for step in plan.steps:
-        if isinstance(step, ProvideImage) and step.archive:
-            verify(image, step.archive)
-            break
+    refuse(refusals(image_sources.problems(session, facts, plan.steps)))
     after = tuple(name for name in session.fleet.names if cluster.of(name))
     return Planned(findings, plan, upgrade.inventory_needs(wanted, image), cluster, after)
 

@@ -13,6 +13,8 @@ from secrets import token_hex
 from overweave.core.model import PROBE_LABEL
 from overweave.core.protocols import unless_gone
 from overweave.core.waiting import holds_within
+from overweave.overlay.image_sources import lent
+from overweave.overlay.images import provide
 from overweave.overlay.session import Session
 from overweave.overlay.syn_probes import Netns
 from overweave.remote.facts import containers
@@ -35,7 +37,10 @@ def on_networks(session: Session, site: Site, networks: Mapping[str, str]) -> It
         temporary.body(f"overweave-probe-{run}-{n}", image, id_, run, besides=site.besides(hosts))
         for n, (id_, hosts) in enumerate(lacking.items())
     ]
-    with temporary.created(session, site.manager, bodies, run) as ids:
+    steps = (provide(session.fleet, h, image, "its client runs it") for its in lacking.values() for h in its)
+    # A node pulls by itself, and if that fails, the other hosts are still checked.
+    images = [step for step in steps if not step.pulls]
+    with lent(session, site.facts, images), temporary.created(session, site.manager, bodies, run) as ids:
         for service, (id_, hosts) in zip(ids, lacking.items(), strict=True):
             session.progress("", f"starting a client on {networks[id_]} on {', '.join(hosts)}")
             clients[id_] |= _started(session, site, service, id_, hosts)
@@ -84,8 +89,8 @@ def _started(
             )
         spot = _spot(session, host, task.container, network_id) if task else None
         return spot or (
-            f"no client started there: the host needs the image {session.fleet.images.probe}, which "
-            "`fab deploy-overlay` brings, and the network needs two free addresses"
+            f"no client started there: the host needs the image {session.fleet.images.probe}, and the "
+            "network two free addresses"
         )
 
     holds_within(temporary.RUNNING_SECONDS, settled, session.clock)

@@ -6,6 +6,7 @@ import contextlib
 import re
 from collections.abc import Sequence
 
+from overweave.agent.replicas import SIZE as SIZE
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, UsageError
 from overweave.core.frozen import frozen
 from overweave.core.ip import with_port
@@ -16,7 +17,6 @@ from overweave.overlay.syn_verdicts import NotChecked, worst
 
 from .site import Site
 
-SIZE = 3_000_000
 LEAST = 10_000
 """Bytes that fill a packet of any MTU."""
 HEAD = 1 << 16

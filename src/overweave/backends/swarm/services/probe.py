@@ -8,51 +8,44 @@ from dataclasses import dataclass, field
 from secrets import token_hex
 from typing import Any
 
-from overweave.core.command import change_script
+from overweave.agent.replicas import LARGE_PORT, SIZE, TIMEOUT
+from overweave.agent.replicas import PORT as PORT
 from overweave.core.errors import ConnectionProblem, DeadlineExceeded, NoWayToPorts
 from overweave.core.parallel import Cancel, each
 from overweave.core.printable import one_line
 from overweave.core.protocols import Clock, Engine, Reader
-from overweave.core.render import script
 from overweave.core.waiting import wait_until
-from overweave.overlay.proof.busybox import EXEC
 from overweave.overlay.proof.matrix import Verdict, neighbours
-from overweave.overlay.proof.place import running_anchors
 from overweave.overlay.session import Session
 from overweave.remote.facts.swarm.services import inspect
 
 from . import matrix, temporary
-from .large import SIZE
+from .callers import Call
 from .matrix import HOST_PORT, KINDS, MESH_PORT, ROBIN, VIRTUAL
 from .site import Site
 from .temporary import RUNNING_SECONDS
 
-PORT = 7000
-"""The replicas listen here, in their own network namespaces."""
-LARGE_PORT = 7001
 ANSWER_LARGE = (
     # A socket that closes with an unread request resets the connection.
     "read -r line; read -r line; read -r line; "
     f'printf "HTTP/1.0 200 OK\\r\\nContent-Length: {SIZE}\\r\\n\\r\\n"; head -c {SIZE} /dev/zero'
 )
-TIMEOUT = 3
-"""Seconds that a connection may take to answer."""
 MOST = 64
 """The most connections to a virtual address. Twice the number of replicas reaches each: they take turns."""
-CLIENT = script("service-checks.sh")
 
 
 @dataclass
 class Running:
     """``nodes``: each host by the answer of its replica, which is the node's id. ``ports``: the port where
     each host publishes its own replica; ``mesh``: the port where all hosts publish any replica, and
-    ``large`` the one for its large answer."""
+    ``large`` the one for its large answer. ``replicas``: each host's container of each service."""
 
     names: tuple[str, str]
     nodes: Mapping[str, str]
     ports: dict[str, int] = field(default_factory=dict)
     mesh: int = 0
     large: int = 0
+    replicas: dict[str, list[str]] = field(default_factory=dict)
 
 
 def spec(
@@ -64,14 +57,15 @@ def spec(
     mode: str,
     mesh: bool = True,
     besides: Sequence[str] = (),
+    busybox: bool = False,
 ) -> dict[str, Any]:
     """A `temporary.body` whose replicas answer with their node's id. ``mode``: vip, published by the mesh, or
     dnsrr, published by each host. ``mesh``: whether the swarm has the ingress network, which vip needs for
-    its ports."""
+    its ports. ``busybox``: the image's programs answer, and not `callers.agents`."""
     programs = {PORT: "hostname"} | ({LARGE_PORT: f"sh -c '{ANSWER_LARGE}'"} if mode == "vip" else {})
     how = "ingress" if mode == "vip" else "host"
     ports = [{"Protocol": "tcp", "TargetPort": port, "PublishMode": how} for port in programs]
-    servers = [f"nc -ll -p {port} -e {program}" for port, program in programs.items()]
+    servers = [f"nc -ll -p {port} -e {program}" for port, program in programs.items() if busybox]
     return temporary.body(name, image, network_id, run, besides=besides, programs=servers) | {
         "EndpointSpec": {"Mode": mode, "Ports": ports if mesh or mode != "vip" else []}
     }
@@ -86,17 +80,19 @@ def running(
     *,
     mesh: bool,
     besides: Sequence[str],
+    busybox: bool = False,
 ) -> Iterator[Running]:
     """Run a service of each mode with a replica on all hosts, for the length of a block. ``manager``: the
-    host whose engine creates them; ``nodes``: hosts by the id of their node; ``mesh``: see `spec`.
-    ``besides``: the ids of all other nodes.
+    host whose engine creates them; ``nodes``: hosts by the id of their node; ``besides``: the ids of all
+    other nodes. ``mesh``, ``busybox``: see `spec`.
 
     Raises `EngineError` if the manager refuses, and `DeadlineExceeded` if a replica does not start.
     """
     run = token_hex(4)
     names = (f"overweave-probe-{run}-robin", f"overweave-probe-{run}-virtual")
+    image = session.fleet.images.busybox if busybox else session.fleet.images.probe
     bodies = [
-        spec(name, session.fleet.images.probe, network_id, run, mode=mode, mesh=mesh, besides=besides)
+        spec(name, image, network_id, run, mode=mode, mesh=mesh, besides=besides, busybox=busybox)
         for name, mode in zip(names, ("dnsrr", "vip"), strict=True)
     ]
     with temporary.created(session, manager, bodies, run) as created:
@@ -112,13 +108,16 @@ def _await_replicas(engine: Engine, created: list[str], services: Running, host:
     def all_run() -> bool:
         nonlocal state
         waiting: dict[str, str] = {}
+        services.replicas = {name: [] for name in services.nodes.values()}
         robin, virtual = (inspect(engine, id_) for id_ in created)
         for service in (robin, virtual):
             tasks = {task.node: task for task in service.tasks}
             for node, name in services.nodes.items():
                 if why := tasks[node].waits if node in tasks else "its task failed, or was never made":
                     waiting.setdefault(name, why)
-                elif service is robin:
+                    continue
+                services.replicas[name].append(tasks[node].container)
+                if service is robin:
                     services.ports[name] = next((port.published for port in tasks[node].ports), 0)
         published = {port.target: port.published for port in virtual.ports}
         services.mesh, services.large = published.get(PORT, 0), published.get(LARGE_PORT, 0)
@@ -129,29 +128,26 @@ def _await_replicas(engine: Engine, created: list[str], services: Running, host:
         wait_until(all_run, what="replicas run", seconds=RUNNING_SECONDS, clock=clock, host=host)
     except DeadlineExceeded as e:
         e.message = f"not all replicas run after {RUNNING_SECONDS:g} s: {state}"
-        e.hint = "`journalctl -u docker` on that host says why; every host needs the image"
+        e.hint = "`journalctl -u docker` on that host says why"
         raise
 
 
-def ask(session: Session, site: Site, services: Running) -> dict[str, dict[str, Verdict]]:
+def ask(session: Session, site: Site, services: Running, call: Call) -> dict[str, dict[str, Verdict]]:
     """Test every path from every host: names from its anchor container, ports from the host itself."""
-    nodes, containers, cancel = services.nodes, running_anchors(site.facts), session.cancel
+    nodes, cancel = services.nodes, session.cancel
     writers = {name: session.hosts[name] for name in nodes.values()}
     times = min(2 * len(nodes), MOST)
 
     def check(own: str) -> dict[str, Verdict]:
         robin, virtual = services.names
-        words = (str(len(nodes)), robin, "1", virtual, str(times))
-        done = writers[own].do(
-            change_script(f"{EXEC} || :", containers[own], CLIENT, str(PORT), str(TIMEOUT), *words)
-        )
+        lines = call(own, {robin: 1, virtual: times})
         near = {name: site.address(name, caller=own) for name in (own, *neighbours(tuple(writers), own))}
         ports = {name: (address, services.ports.get(name, 0)) for name, address in near.items()}
         mesh = {name: (address, services.mesh) for name, address in near.items()}
         return {
-            ROBIN: matrix.judge_round_robin(_parse_answers(done.stdout, robin), nodes),
+            ROBIN: matrix.judge_round_robin(_parse_answers(lines, robin), nodes),
             VIRTUAL: matrix.judge_virtual_address(
-                _parse_answers(done.stdout, virtual), nodes, least=min(len(nodes), times // 2)
+                _parse_answers(lines, virtual), nodes, least=min(len(nodes), times // 2)
             ),
             HOST_PORT: matrix.judge_ports(_call_ports(writers[own], ports, cancel), nodes, own=True),
             MESH_PORT: site.through_mesh(
@@ -169,9 +165,9 @@ def ask(session: Session, site: Site, services: Running) -> dict[str, dict[str, 
     return outcome.values | lost
 
 
-def _parse_answers(out: str, service: str) -> dict[str, tuple[str, ...]]:
+def _parse_answers(lines: Sequence[str], service: str) -> dict[str, tuple[str, ...]]:
     answers: dict[str, tuple[str, ...]] = {}
-    for line in out.splitlines():
+    for line in lines:
         name, _, rest = line.partition(" ")
         address, _, word = rest.partition(" ")
         if name == service:

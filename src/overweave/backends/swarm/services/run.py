@@ -10,13 +10,16 @@ from overweave.backends.swarm import ingress
 from overweave.core.errors import Refused, refuse
 from overweave.core.findings import refusals
 from overweave.core.waiting import holds_within
+from overweave.overlay import python
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.image_sources import lent
+from overweave.overlay.images import busybox_for, provide
 from overweave.overlay.proof import place
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 
-from . import causes, large, probe
+from . import callers, causes, large, probe
 from .causes import Published
 from .matrix import MESH_PORT, NEEDS_IPVS, ServiceProof
 from .site import Site, site_of
@@ -69,11 +72,26 @@ def _call(
     session: Session, site: Site, nodes: Mapping[str, str], network: str, *, mesh: bool
 ) -> ServiceProof:
     fleet, hosts = session.fleet, tuple(nodes.values())
-    with probe.running(
-        session, site.manager, nodes, network, mesh=mesh, besides=site.besides(hosts)
-    ) as running:
+    anchors = {host: name for host, name in place.running_anchors(site.facts).items() if host in hosts}
+    without_python = [name for name in python.lacking(site.facts) if name in hosts]
+    images = [
+        busybox_for(fleet, host, without_python)
+        if without_python
+        else provide(fleet, host, fleet.images.probe, "the services run it")
+        for host in hosts
+    ]
+    besides, busybox = site.besides(hosts), bool(without_python)
+    with (
+        lent(session, site.facts, images),
+        probe.running(
+            session, site.manager, nodes, network, mesh=mesh, besides=besides, busybox=busybox
+        ) as running,
+        callers.busyboxes(session, anchors)
+        if busybox
+        else callers.agents(session, nodes, anchors, running.replicas) as call,
+    ):
         session.progress("", f"calling the services from {len(nodes)} hosts")
-        checks = probe.ask(session, site, running)
+        checks = probe.ask(session, site, running, call)
         answers: dict[str, Verdict] = dict.fromkeys(hosts, large.AFTER_SMALL)
         if all(its[MESH_PORT].ok for its in checks.values()):
             answers = large.fetch_all(session, site, hosts, large.Page(running.large), times=2)

@@ -10,7 +10,7 @@ from overweave.core.model import PROBE_LABEL
 from overweave.core.parallel import each
 from overweave.core.protocols import Clock, Engine, Json
 from overweave.core.waiting import wait_until
-from overweave.overlay.proof.probes import LIFETIME
+from overweave.overlay.proof.probes import command
 from overweave.overlay.session import Session
 from overweave.remote.facts.parsing import text
 
@@ -30,7 +30,7 @@ def body(
         "TaskTemplate": {
             "ContainerSpec": {
                 "Image": image,
-                "Command": ["sh", "-c", " & ".join((*programs, f"exec sleep {LIFETIME}"))],
+                "Command": command(programs),
                 "Labels": {PROBE_LABEL: run},
                 "Hostname": "{{.Node.ID}}",
                 "StopGracePeriod": 0,

@@ -60,7 +60,7 @@ def test_a_replica_that_does_not_run_is_told_with_the_engines_reason_and_nothing
     assert str(caught.value).splitlines()[0] == (
         "a: not all replicas run after 60 s: a: No such image: busybox"
     )
-    assert caught.value.hint == ("`journalctl -u docker` on that host says why; every host needs the image")
+    assert caught.value.hint == ("`journalctl -u docker` on that host says why")
     assert engine.services() == []
 
 

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from overweave.backends.swarm.services.probe import CLIENT
+from overweave.backends.swarm.services.callers import CLIENT
 
 WORLD = r"""
 nslookup() { for known in *; do printf 'Name:\t%s\nAddress: %s\n' "$1" "$known"; done; }
