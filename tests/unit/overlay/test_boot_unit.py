@@ -393,13 +393,15 @@ esac
 """
 SYSTEMCTL = """\
 #!/bin/sh
+# As on a host in China.
+at() { if [ "$TZ" = UTC ]; then echo "Sun 2026-11-22 09:$1 UTC"; else echo "Sun 2026-11-22 17:$1 CST"; fi; }
 case "$*" in
 "--quiet is-failed docker.service") [ -e "$ENGINE/failed" ] ;;
 "--no-block restart docker.service") echo "restart" >> "$ENGINE/log" ;;
 *"start docker.service") touch "$ENGINE/up"; rm "$ENGINE/failed" ;;
 "show -p MainPID "*) cat "$ENGINE/pid" ;;
-"show -p ExecMainStartTimestamp "*) echo "Sun 2026-11-22 09:43:43 UTC" ;;
-"show -p ActiveEnterTimestamp "*) echo "Sun 2026-11-22 09:43:55 UTC" ;;
+"show -p ExecMainStartTimestamp "*) at 43:43 ;;
+"show -p ActiveEnterTimestamp "*) at 43:55 ;;
 esac
 """
 NSENTER = """\

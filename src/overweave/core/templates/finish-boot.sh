@@ -44,7 +44,8 @@ given_up() {
 }
 
 moment() { # PROPERTY of the engine's unit: prints it in seconds since 1970
-  date -d "$(systemctl show -p "$1" --value docker.service)" +%s 2> /dev/null
+  # The date of uutils takes CST for American time in China, too, and does not know HKT.
+  date -d "$(TZ=UTC systemctl show -p "$1" --value docker.service)" +%s 2> /dev/null
 }
 
 by_hand() { # ID: whether somebody has stopped it, or never started it. Only Docker's own file shows that.
