@@ -87,7 +87,7 @@ def settings_of(
     except FileNotFoundError:
         raise BadInventory(
             "only ssh can interpret this, and there is no program 'ssh'",
-            hint="apt-get install openssh-client",
+            hint="install OpenSSH's client: openssh-client with apt, openssh-clients with dnf",
         ) from None
     except UsageError as e:
         raise BadInventory(f"ssh {e.message}", hint=e.hint) from e

@@ -131,5 +131,6 @@ def test_where_there_is_no_ssh_it_is_told(tmp_path, monkeypatch):
     with pytest.raises(UsageError) as caught:
         parse_fleet("Host web1\n")
     assert str(caught.value) == (
-        "only ssh can interpret this, and there is no program 'ssh'\n  -> apt-get install openssh-client"
+        "only ssh can interpret this, and there is no program 'ssh'\n"
+        "  -> install OpenSSH's client: openssh-client with apt, openssh-clients with dnf"
     )
