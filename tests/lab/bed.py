@@ -79,12 +79,19 @@ def in_turn(name: str) -> Iterator[None]:
         os.close(lock)
 
 
-def fresh(name: str, hosts: int, subnet: str, engines: Sequence[str] = (), behind_nat: int = 0) -> Lab:
+def fresh(
+    name: str,
+    hosts: int,
+    subnet: str,
+    engines: Sequence[str] = (),
+    behind_nat: int = 0,
+    like: Sequence[str] = (),
+) -> Lab:
     """A new lab. What a killed run left of one of this name is removed: the slot says nobody uses it."""
     for lab in Lab.all():
         if lab.name == name:
             lab.down()
-    return Lab.up(name, hosts=hosts, subnet=subnet, engines=engines, behind_nat=behind_nat)
+    return Lab.up(name, hosts=hosts, subnet=subnet, engines=engines, behind_nat=behind_nat, like=like)
 
 
 DROP_IN = "/etc/systemd/system/docker.service.d/zz-overweave.conf"
