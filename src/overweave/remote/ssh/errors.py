@@ -68,7 +68,7 @@ def connection_problem(error: Exception, connection: Connection, name: str, seco
         return unreachable(
             f"{where} hangs up at once" + (f": {error.said}" if error.said else ""),
             hint="its sshd lets in fewer connections at a time (`MaxStartups`), or none from this address: "
-            "see `journalctl -u ssh` there",
+            "see `journalctl -u ssh -u sshd` there",
         )
     if isinstance(error, NotOpened) and isinstance(connection.gateway, fabric.Connection):
         return _not_forwarded(error, connection.gateway, where, name)

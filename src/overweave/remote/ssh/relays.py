@@ -14,7 +14,7 @@ PERL = "/usr/bin/perl"
 says."""
 TO_ENGINE, TO_PORT = "engine-relay.pl", "port-relay.pl"
 NO_RELAY = "the host has neither Perl nor bash"
-INSTALL_PERL = "`apt-get install perl-base` there, or the package that has perl"
+INSTALL_PERL = "install Perl there: perl-base with apt, perl-interpreter with dnf"
 BASH_TO_PORT = """\
 { exec 3<> "/dev/tcp/$2/$3"; } 2>&1 || exit
 printf '%s\\n' "$1"

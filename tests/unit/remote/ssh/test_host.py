@@ -116,7 +116,7 @@ def test_ports_of_a_host_are_reached_with_and_without_forwarding(ssh, echo, forw
         assert caught.value.message == f"no connection to 127.0.0.1 port 1 from the host: {reason}"
 
 
-INSTALL = "`apt-get install perl-base` there, or the package that has perl"
+INSTALL = "install Perl there: perl-base with apt, perl-interpreter with dnf"
 
 
 @pytest.fixture
