@@ -27,7 +27,7 @@ def links(facts: FleetFacts) -> Iterator[Finding]:
                     "kernel.links",
                     f"no {kind} link can be made: {one_line(why, 200)}",
                     matters="an overlay is made of them (moby/libnetwork#1166)",
-                    fix=f"`modprobe {kind}`, or install a kernel that has it, such as your distribution's default",
+                    fix=f"`modprobe {kind}`, or install a kernel that has it, such as the stock one",
                     host=name,
                 )
         if set(machine.kernel.links) != set(KINDS):
@@ -54,7 +54,7 @@ def settings(facts: FleetFacts) -> Iterator[Finding]:
                 "kernel.br-netfilter",
                 "the kernel module br_netfilter is not loaded, and can't be",
                 matters="containers on one bridge are not isolated, and published ports fail between them",
-                fix="`modprobe br_netfilter`, or install a kernel that has it, such as your distribution's default",
+                fix="`modprobe br_netfilter`, or install a kernel that has it, such as the stock one",
                 host=name,
             )
 
@@ -69,7 +69,7 @@ def encryption(facts: FleetFacts) -> Iterator[Finding]:
                 "kernel.encryption",
                 f"the kernel can't encrypt packets (ESP): {one_line(why, 200)}",
                 matters=f"no container could join the encrypted network {facts.fleet.network.name}",
-                fix="`modprobe esp4`, or install a kernel that has it, such as your distribution's default",
+                fix="`modprobe esp4`, or install a kernel that has it, such as the stock one",
                 host=name,
             )
 
