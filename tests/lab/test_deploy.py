@@ -217,7 +217,8 @@ def test_destroy_leaves_the_hosts_as_they_were_and_deploy_is_green_again(first, 
     ran = deployed.fab("runbook.take-everything-away", "--backup", str(saved), "--yes")
     assert (ran.status, ran.said) == (0, "")
     assert ran.out.endswith(
-        "\nthe overlay is removed from host1, host2, host3\nnothing to do: nothing of Overweave is here\n"
+        "\nthe overlay is removed from host1, host2, host3; Docker stays installed\n"
+        "nothing to do: nothing of Overweave is here\n"
     )
     # They had no images.
     as_it_was = {name: its | {"images": {}} for name, its in as_made(deployed.pristine).items()}

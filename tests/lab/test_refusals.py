@@ -249,8 +249,9 @@ def test_a_user_whom_sudo_does_not_let(untouched, user):
 
 @pytest.fixture
 def without_docker(clean):
-    clean.do("host2", "mv /usr/sbin/dockerd /usr/sbin/dockerd.away")
-    clean.undo.append(lambda: clean.do("host2", "mv /usr/sbin/dockerd.away /usr/sbin/dockerd"))
+    clean.do("host2", "systemctl stop docker.socket docker; mv /usr/sbin/dockerd /usr/sbin/dockerd.away")
+    back = "mv /usr/sbin/dockerd.away /usr/sbin/dockerd; systemctl start docker"
+    clean.undo.append(lambda: clean.do("host2", back))
 
 
 def test_a_host_without_docker(untouched, without_docker):
@@ -260,7 +261,7 @@ def test_a_host_without_docker(untouched, without_docker):
             task,
             status=4,
             said="host2: Docker is not installed: there is no dockerd\n"
-            "  -> install Docker; on Debian: `apt-get install docker.io`",
+            "  -> install it, or let `fab deploy-overlay` or `fab add-host` do that: add --install-docker",
         )
     assert "host2  no Docker" in untouched.fab("status").ok().out
 

@@ -46,6 +46,9 @@ def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, s
         return SWARM, f"{name}, whose engine is down, was deployed in a swarm"
     if fleet.store.external:
         return CONSUL, "the inventory names a store"
+    bare = [name for name in fleet.names if name not in engines]
+    if bare and (fleet.install_docker or not engines) and not fleet.store.decided:
+        return SWARM, f"{bare[0]} has no Docker yet, and a swarm works with every version"
     kinds = [fleet.store.kind] if fleet.store.decided else list(TITLES)
     without, *_ = reasons = [
         {n: why for n, engine in engines.items() if (why := no_store(engine, kind))} for kind in kinds

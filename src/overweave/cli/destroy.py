@@ -70,7 +70,7 @@ def destroy_overlay(c: FleetContext, options: Options = DESTROYING, dead: str = 
         question += [f"Continue only if {', '.join(names)} won't come back."] if names else []
         confirm(" ".join([*question, *describe_deleted(plan)]), yes=options.yes)
         destroy.tear_down(session, plan, make)
-        run.print(f"the overlay is removed from {hosts}")
+        run.print(f"the overlay is removed from {hosts}; Docker stays installed")
         if (store := session.fleet.store).external:
             run.print(
                 f"what engines have written under docker/ stays in the Consul at {store.place}: "

@@ -36,6 +36,7 @@ def fleet(
     mtu: int = 0,
     backend: str = "",
     encrypt: bool = False,
+    install_docker: bool = False,
     monitor: bool = False,
     no_monitor: bool = False,
     without: str = "",
@@ -77,6 +78,7 @@ def fleet(
             hint="leave the option out, or change `store: kind:`",
         )
     chosen = replace(chosen, network=replace(chosen.network, **changes), backend=backend or chosen.backend)
+    chosen = replace(chosen, install_docker=install_docker)
     build.refuse_encrypted(chosen)
     if monitor and no_monitor:
         raise UsageError("--monitor and --no-monitor contradict each other", hint="give one of them")

@@ -30,13 +30,15 @@ from .overlay import end_with
 from .runner import Run, host_of, start
 from .session import Progress, refuse_alive
 
+ADDING = CHANGING_NETWORK.plus("install_docker")
+
 
 @cluster_task(
     section=Section.CHANGE,
     featured=2,
     help={"host": "name of a host of the inventory, or several with commas"},
 )
-def add_host(c: FleetContext, host: str, options: Options = CHANGING_NETWORK) -> None:
+def add_host(c: FleetContext, host: str, options: Options = ADDING) -> None:
     """
     Add a host to a deployed overlay.
 
@@ -49,7 +51,13 @@ def add_host(c: FleetContext, host: str, options: Options = CHANGING_NETWORK) ->
     names = tuple(dict.fromkeys(comma_list(host)))
     # The fleet has the new hosts, even if -H names only the others.
     chosen = c.host_names and [*c.host_names, *(name for name in names if name not in c.host_names)]
-    wanted = fleet.fleet(chosen, options.inventory, may_be_lab=not c.own_ssh_config, network=options.network)
+    wanted = fleet.fleet(
+        chosen,
+        options.inventory,
+        may_be_lab=not c.own_ssh_config,
+        network=options.network,
+        install_docker=options.install_docker,
+    )
     missing = [name for name in names if name not in wanted.names]
     if missing or not names:
         raise UsageError(
@@ -146,7 +154,7 @@ def remove_host(
     section=Section.CHANGE,
     help=GONE | {"host": "its name in the inventory, which the new machine has now"},
 )
-def replace_host(c: FleetContext, host: str, options: Options = CHANGING_NETWORK, address: str = "") -> None:
+def replace_host(c: FleetContext, host: str, options: Options = ADDING, address: str = "") -> None:
     """
     Replace a dead host with a new machine.
 

@@ -34,6 +34,7 @@ WANTED = {
     "mtu": "MTU of the underlay in bytes; containers get 50 less",
     "replace-network": "replace a network of this name that has other attributes",
     "encrypt": "connect the hosts by an encrypted tunnel, with the whole overlay inside (WireGuard)",
+    "install-docker": "install Docker with the package manager on hosts that have no engine; it stays",
     "monitor": "leave a monitor on each host, which keeps probing and serves metrics for Prometheus",
     "no-monitor": "remove the hosts' monitors",
     "backend": "consul, etcd, swarm, or auto for what all hosts support (default: auto)",
@@ -84,6 +85,7 @@ class Options:
     mtu: int = 0
     backend: str = ""
     encrypt: bool = False
+    install_docker: bool = False
     monitor: bool = False
     no_monitor: bool = False
     replace_network: bool = False

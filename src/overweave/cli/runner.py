@@ -90,6 +90,7 @@ def start(c: FleetContext, options: Options, progress: Progress | None = None, *
         mtu=options.mtu,
         backend=options.backend,
         encrypt=options.encrypt,
+        install_docker=options.install_docker,
         monitor=options.monitor,
         no_monitor=options.no_monitor,
         **more,
@@ -100,6 +101,10 @@ def start(c: FleetContext, options: Options, progress: Progress | None = None, *
 def host_of(c: FleetContext, options: Options, name: str) -> tuple[Fleet, Host | None]:
     """The fleet of the command line, and its host with this name or address, if there is one."""
     wanted = fleet.fleet(
-        c.host_names, options.inventory, may_be_lab=not c.own_ssh_config, network=options.network
+        c.host_names,
+        options.inventory,
+        may_be_lab=not c.own_ssh_config,
+        network=options.network,
+        install_docker=options.install_docker,
     )
     return wanted, fleet.find(wanted, name)

@@ -303,7 +303,8 @@ class Monitor:
 class Fleet:
     """The hosts in their given order, and their wanted state. ``networks`` are those besides the overlay;
     None if the inventory has no such list. ``tunnel``: None for an overlay whose packets are not encrypted
-    between the hosts. ``monitor``: None if nobody asks for one, and no host has one."""
+    between the hosts. ``monitor``: None if nobody asks for one, and no host has one. ``install_docker``:
+    hosts without an engine get one."""
 
     hosts: tuple[Host, ...]
     network: Network = field(default_factory=Network)
@@ -315,6 +316,7 @@ class Fleet:
     tunnel: Tunnel | None = None
     check: Check = field(default_factory=Check)
     monitor: Monitor | None = None
+    install_docker: bool = False
 
     @property
     def in_swarm(self) -> bool:

@@ -11,14 +11,16 @@ from overweave.core.findings import Finding, Preflight, Severity, refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.core.parallel import meanwhile
+from overweave.core.wording import listed_first
 from overweave.overlay.preflight.checks import findings
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.proof_record import is_proven
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan
+from overweave.remote.steps.packages import hosts_getting_docker
 
-from . import image_sources
+from . import image_sources, install_docker
 from . import plan as overlay_plan
 from .backend import backend_of
 from .converge import converge
@@ -33,8 +35,8 @@ from .tunnel.connections import relays_of
 
 @frozen
 class Deployment:
-    """``plan`` is the first one, and empty if nothing had to change. ``matrix`` is None if an earlier proof
-    of this very state still holds."""
+    """``plan`` is the first one with all engines, after the one that installs any. It is empty if nothing had
+    to change. ``matrix`` is None if an earlier proof of this very state still holds."""
 
     plan: Plan
     done: Done
@@ -53,12 +55,18 @@ def deploy(
     """Gather facts, run preflight, plan, ask, apply, plan again until nothing differs, and prove.
 
     ``before`` is called with each plan. It may raise to stop before that plan changes anything. There is a
-    second plan if an engine was down: only when it runs do we see what else has to change. ``about``: the
-    only hosts that may change, if not all.
+    second plan if an engine was down or missing: only when it runs do we see what else has to change.
+    ``about``: the only hosts that may change, if not all.
     """
     checked, facts = preflight(session, replace_network=replace_network)
     make = partial(make_deployment, session, replace_network=replace_network, batch=batch, about=about)
     plan = make(facts, checked=checked)
+    if hosts_getting_docker(plan.steps):
+        before(plan)
+        rest = partial(
+            deploy, session, replace_network=replace_network, batch=batch, before=before, about=about
+        )
+        return _after_installing_docker(session, plan, rest)
     surveyed, done = facts, Done()
     if not plan and is_proven(session, facts):
         return Deployment(plan, done, None, facts)
@@ -84,6 +92,24 @@ def deploy(
 
     converge(plan, carry_out, plan_again)
     return Deployment(plan, done, proven_with_egress(session, facts), facts)
+
+
+def _after_installing_docker(
+    session: Session, plan: Plan, deploy_rest: Callable[[], Deployment]
+) -> Deployment:
+    from .changes import apply_plan
+
+    done = Done()
+    try:
+        apply_plan(session, plan, done)
+        session.continue_with(replace(session.fleet, install_docker=False))
+        rest = deploy_rest()
+    except OverweaveError as e:
+        if hosts := hosts_getting_docker(done.steps):
+            e.also.append(f"Docker stays installed on {listed_first(hosts, 5)}")
+        raise
+    rest.done.steps[:0] = done.steps
+    return replace(rest, plan=Plan(plan.stages + rest.plan.stages))
 
 
 def preflight(session: Session, *, replace_network: bool = False) -> tuple[Preflight, FleetFacts]:
@@ -123,9 +149,12 @@ def make_deployment(
     problems = checked.findings if checked else None
     if problems and about:
         problems = tuple(overlay_plan.findings_about(problems, about))
-    planned = plan_deployment(
-        facts, replace_network=replace_network, batch=batch, known=problems, about=about
-    )
+    if planned := install_docker.plan(facts, about or facts.fleet.names):
+        refuse(refusals(problems or ()))
+    else:
+        planned = plan_deployment(
+            facts, replace_network=replace_network, batch=batch, known=problems, about=about
+        )
     for finding in problems or ():
         if finding.severity is Severity.WARNING:
             session.progress(finding.where, finding.line)

@@ -96,7 +96,7 @@ def risks(facts: FleetFacts) -> dict[str, str]:
         host = facts.hosts[name]
         if not isinstance(host.engine, Engine) or not host.engine.running:
             continue
-        candidates = list(_candidates(host, host.engine))
+        candidates = list(_candidates(host, version(host.engine.version) >= FIRST_TO_IGNORE_ROUTERS))
         needed = [one for one in host.known if not one.wide]
         spans = Spans(one.subnet for one in needed)
         bad = next((s for s in candidates if spans_of_all.overlap(s) or spans.overlap(s)), None)
@@ -164,10 +164,15 @@ def _overlays(facts: FleetFacts) -> Iterator[NeededSubnet]:
             yield NeededSubnet(subnet, f"an overlay has {subnet}")
 
 
-def _candidates(host: HostFacts, engine: Engine) -> Iterator[IPv4Network]:
+def first_bridge(host: HostFacts) -> IPv4Network | None:
+    """The subnet that a new engine may give docker0; None if daemon.json chooses for it."""
+    chosen = host.daemon_json.settings.keys() & {"bip", "bridge"}
+    return None if chosen else next(_candidates(host, ignores_routers=True), None)
+
+
+def _candidates(host: HostFacts, ignores_routers: bool) -> Iterator[IPv4Network]:
     """The subnets that an engine may give the bridge. Before 27, the next one depends on those that the
     engine gave since its start, so it may be any of them."""
-    ignores_routers = version(engine.version) >= FIRST_TO_IGNORE_ROUTERS
     routes = (r for r in host.interfaces.routes if not (ignores_routers and r.gateway))
     routed = (route.destination for route in routes if route.destination.prefixlen)
     avoided = Spans([*subnets_of(host, "bridge"), *map(IPv4Network, host.peers.resolvers), *routed])

@@ -18,6 +18,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from .addresses import Advertise, addresses, vxlan_port
 from .backend import backend_of
 from .flows import flows, in_vpn
+from .install_docker import gather_offers
 from .monitor import wanted_monitor
 from .session import Session
 from .tunnel.connections import connected, is_stale
@@ -33,6 +34,7 @@ def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
     """What preflight needs beyond `gather_facts`: the hosts' own state, and the paths between them."""
     session.progress("", "running preflight checks, on all hosts and between them")
     machines = meanwhile(partial(gather_machines, session, facts))
+    offers = meanwhile(partial(gather_offers, session, facts))
     facts = backend_of(session.fleet).gather_details(session, facts)
     with session.turn():
         facts = replace(_with_paths(session, facts), machines=machines())
@@ -40,7 +42,7 @@ def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
             session.progress("", "nothing arrives through the VPN: measuring again, after its next handshake")
             session.clock.pause(HANDSHAKE_SECONDS)
             facts = _with_paths(session, facts)
-    return facts
+    return replace(facts, docker_offers=offers())
 
 
 def _vpn_is_silent(facts: FleetFacts) -> bool:

@@ -12,6 +12,7 @@ from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.other_engine import OtherEngine
 from overweave.remote.gossip.islands import islands, unseen
 from overweave.remote.steps import some
 
@@ -135,7 +136,7 @@ def _describe_networks(facts: FleetFacts, status: Status) -> Iterator[str]:
 
 def _describe_engine(engine: Engine | Absent) -> str:
     if isinstance(engine, Absent):
-        return "no Docker"
+        return engine.title if isinstance(engine, OtherEngine) else "no Docker"
     return f"{engine.version} {'up' if engine.running else 'HANGS' if engine.hangs else 'DOWN'}"
 
 

@@ -21,7 +21,7 @@ from enum import StrEnum
 from functools import partial
 from random import uniform
 
-from overweave.core.command import Change, change_script
+from overweave.core.command import Change, Result, change_script
 from overweave.core.errors import CommandFailed, ConnectionProblem, DeadlineExceeded, OverweaveError, Refused
 from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
@@ -53,11 +53,11 @@ exec "$@"
 """
 
 
-def do_restarting(writer: Writer, change: Change) -> None:
+def do_restarting(writer: Writer, change: Change) -> Result:
     """Run a command that stops or restarts the engine. It goes on if this run dies, and the next run that
     locks the host waits for its end: facts that are gathered meanwhile are outdated at once."""
     try:
-        writer.do(change_script(_RESTARTING, f"{PATH}.restart", *change.words, stdin=change.stdin))
+        return writer.do(change_script(_RESTARTING, f"{PATH}.restart", *change.words, stdin=change.stdin))
     except CommandFailed as e:
         raise CommandFailed(str(change), e.status, e.output, host=e.host) from e
 

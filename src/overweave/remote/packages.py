@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 
 from overweave.core.command import Query, Result, change_script, query_file, query_script
@@ -14,6 +15,7 @@ from overweave.core.waiting import wait_until
 
 from .facts.before import FOLDER
 from .facts.question import asks
+from .lock import do_restarting
 
 MANAGERS = ("apt-get", "dnf", "yum", "zypper", "pacman")
 LIST = f"{FOLDER}/packages"
@@ -22,7 +24,10 @@ OWN = query_file(script("packages-own.sh") + 'own "$1" | cut -d : -f 1', LIST)
 LOCK_SECONDS = 600
 TRY_SECONDS = 50
 """Less than a host may take for a question."""
-LOCKED, TIMED_OUT = 75, 124
+NOT_OFFERED, LOCKED, TIMED_OUT = 69, 75, 124
+FIND_DOCKER, INSTALL_DOCKER = "find_docker", "install_docker"
+_CAUSE = re.compile(r"^ *(Problem.*: \S.*|\S+ : (Depends|Conflicts|Breaks): .*|W: Failed to fetch .*)", re.M)
+"""Lines that say more than the last one, which is only advice then."""
 
 
 @asks(query_script('for one; do command -v "$one" > /dev/null && echo "$one" && break; done', *MANAGERS))
@@ -34,7 +39,11 @@ def command(
     action: str, manager: str, packages: Sequence[str] = (), listed_in: str = LIST
 ) -> tuple[str, ...]:
     """The text of the script, then its arguments."""
-    return (script("packages-own.sh") + script("packages.sh"), action, listed_in, manager, *packages)
+    of_docker = action in (FIND_DOCKER, INSTALL_DOCKER)
+    first = (
+        script("other-engine.sh") + script("packages-docker.sh") if of_docker else script("packages-own.sh")
+    )
+    return (first + script("packages.sh"), action, listed_in, manager, *packages)
 
 
 def install_command(manager: str, packages: Sequence[str]) -> str:
@@ -44,6 +53,33 @@ def install_command(manager: str, packages: Sequence[str]) -> str:
 
 def last_line(output: str) -> str:
     return one_line(output.strip().rpartition("\n")[2], 300)
+
+
+def _why_failed(trial: Result) -> str:
+    cause = _CAUSE.search(trial.output)
+    return last_line(cause[1] if cause else trial.output) or "its package manager fails without a message"
+
+
+@frozen
+class DockerOffer:
+    """What a host's package manager says about Docker. All is empty if it did not answer in time.
+
+    ``packages`` bring it. ``problem`` says why they can't be installed. ``system``, only if no repository has
+    Docker, is the ID of the distribution, then those that it is like.
+    """
+
+    packages: tuple[str, ...] = ()
+    problem: str = ""
+    system: tuple[str, ...] = ()
+
+
+def parse_offer(result: Result) -> DockerOffer:
+    words = tuple(last_line(result.stdout).split())
+    if result.status == NOT_OFFERED:
+        return DockerOffer(problem="none of its package repositories has it", system=words)
+    if result.status == TIMED_OUT:
+        return DockerOffer()
+    return DockerOffer(words) if result.ok else DockerOffer(problem=_why_failed(result))
 
 
 @frozen
@@ -57,28 +93,35 @@ class Packages:
 
     def why_uninstallable(self, reader: Reader, packages: Sequence[str]) -> str:
         """Why the package manager does not get the packages; "" if it does."""
-        text, *arguments = command("try", self.manager, packages)
-        trial = Query(("timeout", str(TRY_SECONDS), "sh", "-c", text, "sh", *arguments))
         try:
-            result = self._when_unlocked(lambda: reader.ask(trial)[0], reader.host.name)
+            result = self._trial(reader, "try", packages)
         except DeadlineExceeded as e:
             return e.message
         if result.status == TIMED_OUT:
             return f"{self.manager} has not fetched them within {TRY_SECONDS} s"
-        return "" if result.ok else last_line(result.output) or "its package manager fails without a message"
+        return "" if result.ok else _why_failed(result)
+
+    def find_docker(self, reader: Reader) -> DockerOffer:
+        """Raises `DeadlineExceeded` if the lock stays taken."""
+        return parse_offer(self._trial(reader, FIND_DOCKER))
+
+    def _trial(self, reader: Reader, action: str, packages: Sequence[str] = ()) -> Result:
+        text, *arguments = command(action, self.manager, packages)
+        trial = Query(("timeout", str(TRY_SECONDS), "sh", "-c", text, "sh", *arguments))
+        return self._when_unlocked(lambda: reader.ask(trial)[0], reader.host.name)
 
     def change(self, writer: Writer, action: str, packages: Sequence[str] = ()) -> None:
-        """``action`` is install, undo or remove. Raises `CommandFailed`, or `DeadlineExceeded` if the lock
-        stays taken."""
+        """``action`` is install, undo, remove or `INSTALL_DOCKER`. Raises `CommandFailed`, or
+        `DeadlineExceeded` if the lock stays taken."""
         host = writer.host.name
         wanted = change_script(*command(action, self.manager, packages, self.listed_in))
 
         def attempt() -> Result:
             try:
-                return writer.do(wanted)
+                return do_restarting(writer, wanted) if action == INSTALL_DOCKER else writer.do(wanted)
             except CommandFailed as e:
                 if e.status != LOCKED:
-                    shown = " ".join((self.manager, action, *packages))
+                    shown = " ".join((self.manager, action.removesuffix("_docker"), *packages))
                     raise CommandFailed(shown, e.status, e.output, host=host) from e
                 return Result(wanted, LOCKED, e.output, "")
 

@@ -25,6 +25,7 @@ from overweave.overlay.status import State
 from overweave.remote.audit import BEGIN, BROKEN_OFF, OK, STEP, stamp
 from overweave.remote.facts.audit_log import AuditLog, Entry
 from overweave.remote.steps import Plan, RestartEngine, Step, WriteFile
+from overweave.remote.steps.packages import hosts_getting_docker
 
 from .summed_up import folded, in_json, listed, more, named, shortened, split, worst_first
 from .terminal import Hanging, hung, plain_table
@@ -81,6 +82,8 @@ def _summary(result: Plan) -> Iterator[Text]:
     ]
     titles = (STAGE_LABELS.get(stage.title, stage.title) for stage in result.stages)
     yield Text(f"plan, in this order: {', '.join(titles)}", style="bold")
+    if hosts_getting_docker(result.steps):
+        yield Text("then: preflight of the new engines, and a second plan with the overlay", style="bold")
     restarts = {
         "engines that restart": named(engines),
         "running containers that restart or stop": listed(stopped),

@@ -40,13 +40,16 @@ holder() {
     ;;
   esac
 }
-fail() { # With what the package manager has said.
+exit_if_locked() {
   holder && exit 75
   # The holder may have finished since.
   if grep -Eqi 'could not get lock|locked by|unable to lock database|management is locked' "$scratch/said"; then
     echo "another program"
     exit 75
   fi
+}
+fail() { # With what the package manager has said.
+  exit_if_locked
   cat "$scratch/said" >&2
   exit 1
 }
@@ -77,7 +80,10 @@ try() { # Whether the package manager gets them, without a trace on the host.
       apt "$@" ;;
   zypper) run zypper --quiet --non-interactive install --dry-run "$@" ;;
   pacman) run pacman --sync --print "$@" ;;
-  *) run "$manager" -q -y install --downloadonly --downloaddir="$scratch" "$@" ;;
+  *)
+    case $(readlink -f "$(command -v "$manager")") in *dnf5) into=--setopt=destdir ;; *) into=--downloaddir ;; esac
+    run "$manager" -q -y install --downloadonly "$into=$scratch" "$@"
+    ;;
   esac || fail
 }
 
@@ -174,8 +180,8 @@ if [ "$what" = undo ]; then
 fi
 holder && exit 75
 case $what in
-try)
-  try "$@"
+try | find_docker | install_docker)
+  "$what" "$@"
   exit
   ;;
 install)

@@ -7,9 +7,7 @@ import re
 from collections.abc import Callable
 
 from overweave.core.engine_versions import version
-from overweave.core.findings import Finding, error
 from overweave.core.frozen import frozen
-from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
@@ -101,18 +99,6 @@ def writes_no_rules(host: HostFacts) -> bool:
     """Whether the engine is configured to leave the host's firewall alone."""
     arguments = host.unit.arguments if isinstance(host.unit, Unit) else ()
     return "--iptables=false" in arguments or host.daemon_json.settings.get("iptables") is False
-
-
-def missing(host: HostFacts) -> list[Finding]:
-    """Docker is not installed, or something other than docker.service runs it."""
-    if isinstance(host.engine, Absent):
-        fix = "install Docker; on Debian: `apt-get install docker.io`"
-        return [error("engine.installed", host.engine.why, fix=fix, host=host.name)]
-    if isinstance(host.unit, Absent):
-        seen = f"docker.service does not run Docker: {host.unit.why}"
-        fix = "install Docker from a package that has that unit; the one of snap has none"
-        return [error("engine.unit", seen, fix=fix, host=host.name)]
-    return []
 
 
 def how_to_leave(host: HostFacts) -> str:

@@ -41,7 +41,8 @@ def links(facts: FleetFacts) -> Iterator[Finding]:
 
 def settings(facts: FleetFacts) -> Iterator[Finding]:
     for name, machine in facts.machines.items():
-        if machine.kernel.forwards is False:
+        # An engine turns it on when it starts.
+        if machine.kernel.forwards is False and name in facts.engines:
             yield warning(
                 "kernel.forwarding",
                 "net.ipv4.ip_forward is 0",

@@ -15,12 +15,15 @@ from overweave.core.frozen import frozen
 from overweave.core.image_names import listed_name
 from overweave.core.model import ETCD, PROBE_LABEL, SPEC_LABEL
 from overweave.core.protocols import EngineReader, Json, Reader, unless_gone
+from overweave.core.render import script
 from overweave.remote.facts.swarm.nodes import SwarmMembership, parse_member
 
 from . import attachments
 from .absent import Absent
 from .attachments import Attachment
+from .before import FOLDER
 from .docker_unit import query_engine_process
+from .other_engine import parse_other_engine
 from .parsing import nested, objects, text, text_at, text_map, texts
 from .question import asks
 
@@ -170,18 +173,29 @@ class Dockerd:
     stores: frozenset[str]
 
 
+_DOCKERD = """\
+if command -v dockerd > /dev/null; then
+  # A running engine reports its version itself, and starting the binary takes 0.1 s.
+  case $overweave_unit in *ActiveState=active*) exit 0 ;; esac
+  # Rootless Docker has the same program, and disables the units. To start them would add an engine.
+  [ -e "$1/before.json" ] || systemctl -q is-enabled docker.service docker.socket 2> /dev/null ||
+    ! other_engine || exit
+  dockerd --version
+else
+  other_engine
+  exit 1
+fi
+"""
+
+
 @asks(
-    # A running engine reports its version itself, and starting the binary takes 0.1 s.
-    query_engine_process(
-        "command -v dockerd >/dev/null || exit\n"
-        "case $overweave_unit in *ActiveState=active*) ;; *) dockerd --version ;; esac"
-    ),
+    query_engine_process(script("other-engine.sh") + _DOCKERD, FOLDER),
     # An engine that runs with Consul supports it, and all builds that have Consul have etcd.
     query_engine_process('grep -qs -- --cluster-store=consul: "/proc/$pid/cmdline" && echo consul etcd'),
 )
 def dockerd_question(installed: Result, built_with: Result) -> Dockerd | Absent:
     if not installed.ok:
-        return Absent("Docker is not installed: there is no dockerd")
+        return parse_other_engine(installed.stdout) or Absent("Docker is not installed: there is no dockerd")
     version = installed.stdout.removeprefix("Docker version ").partition(",")[0].strip()
     return Dockerd(version, frozenset(built_with.stdout.split()))
 

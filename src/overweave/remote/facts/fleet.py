@@ -16,6 +16,7 @@ from overweave.remote.facts.store.external import External
 from overweave.remote.facts.store.remembered import Remembered
 from overweave.remote.facts.swarm.nodes import REACHABLE, Node, SwarmFacts
 from overweave.remote.gossip.islands import View
+from overweave.remote.packages import DockerOffer
 
 from .credentials import Credentials
 from .docker_unit import Unit
@@ -76,6 +77,7 @@ class FleetFacts:
     - ``bottleneck``, only for preflight, is the narrowest path below the tunnel, if it passes less
       than the hosts' interfaces and the tunnel would send.
     - ``swarm`` is the swarm as one of its managers sees it, None if none of the hosts is a manager.
+    - ``docker_offers``, only for preflight, has the hosts that are to get Docker.
     """
 
     fleet: Fleet
@@ -95,6 +97,7 @@ class FleetFacts:
     bottleneck: Bottleneck | None = None
     store_at: str = ""
     next_ca: CertificateAuthority | None = None
+    docker_offers: Mapping[str, DockerOffer] = field(default_factory=dict)
 
     def with_fleet(self, fleet: Fleet) -> FleetFacts:
         """The same facts for a fleet that should be different."""

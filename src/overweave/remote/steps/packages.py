@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 
 from overweave.core.command import change_script
-from overweave.core.errors import CommandFailed, DeadlineExceeded
+from overweave.core.errors import CommandFailed, DeadlineExceeded, EngineError
 from overweave.core.frozen import frozen
 from overweave.remote.facts import python
 from overweave.remote.facts.question import ask_all
-from overweave.remote.packages import LIST, Packages, command, last_line
+from overweave.remote.packages import INSTALL_DOCKER, LIST, Packages, command, last_line
 from overweave.remote.undo import UndoRecord
 
-from .base import HostStep, Removal
+from .base import BaseStep, HostStep, Removal, no_undo
 from .context import StepContext
+from .engine import RestartEngine
 from .files import write_file
 
 
@@ -49,6 +51,32 @@ class RemovePackages(Removal, PackageStep):
 
     def run(self, context: StepContext) -> None:
         self._packages(context).change(context.writers[self.host], "remove")
+
+
+@frozen
+class InstallDocker(PackageStep):
+    """Without ``packages``, the host chooses them."""
+
+    def __str__(self) -> str:
+        names = f" ({', '.join(self.packages)})" if self.packages else ""
+        return f"install Docker{names} with {self.manager}, enable and start it"
+
+    def run(self, context: StepContext) -> None:
+        writer = context.writers[self.host]
+        self._packages(context).change(writer, INSTALL_DOCKER, self.packages)
+        writer.engine.hang_up()
+        try:
+            writer.engine.version()
+        except EngineError:
+            # Debian's packages start the engine, those of others don't.
+            RestartEngine(self.host, self.why).run(context)
+            writer.engine.version()
+
+    undo = no_undo("somebody may use the engine at once, and its removal would delete their containers")
+
+
+def hosts_getting_docker(steps: Iterable[BaseStep]) -> list[str]:
+    return [step.host for step in steps if isinstance(step, InstallDocker)]
 
 
 @frozen

@@ -136,7 +136,7 @@ def too_old(version):
                 "host2",
                 "Docker is not installed: there is no dockerd",
                 "",
-                "install Docker; on Debian: `apt-get install docker.io`",
+                "install it, or let `fab deploy-overlay` or `fab add-host` do that: add --install-docker",
             ),
         ),
         (
@@ -146,7 +146,7 @@ def too_old(version):
                 "host2",
                 "docker.service does not run Docker: systemd has no unit docker.service",
                 "",
-                "install Docker from a package that has that unit; the one of snap has none",
+                "install Docker from a package that has that unit, or `systemctl unmask docker`",
             ),
         ),
     ],

@@ -11,7 +11,8 @@ from posixpath import basename
 from overweave.core.findings import Finding, error
 from overweave.core.printable import one_line
 from overweave.overlay.dead_engine import after_an_upgrade, lacks_a_store
-from overweave.overlay.preflight.engine import how_to_leave, missing
+from overweave.overlay.preflight.engine import how_to_leave
+from overweave.overlay.preflight.no_engine import missing
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.docker_unit import DROP_IN, Unit
 from overweave.remote.facts.fleet import FleetFacts
@@ -27,7 +28,7 @@ def store_support(facts: FleetFacts) -> list[Finding]:
 def _store_support(facts: FleetFacts, host: HostFacts) -> Iterator[Finding]:
     store, engine = facts.fleet.store, host.engine
     if isinstance(engine, Absent) or isinstance(host.unit, Absent):
-        yield from missing(host)
+        yield from missing(facts, host)
     elif lacks_a_store(engine):
         seen = f"Docker {engine.version} has no cluster store"
         fix = after_an_upgrade(facts, host) or SWARM_INSTEAD

@@ -13,7 +13,8 @@ from overweave.core.printable import one_line
 from overweave.overlay.addresses import vxlan_port
 from overweave.overlay.free_subnets import FIRST_OF_POOL, engines_pool_is_taken, free_swarm_pool
 from overweave.overlay.preflight.covered import covered_by, covered_by_pools
-from overweave.overlay.preflight.engine import forbidding_swarm, how_to_leave, missing
+from overweave.overlay.preflight.engine import forbidding_swarm, how_to_leave
+from overweave.overlay.preflight.no_engine import missing
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -33,13 +34,13 @@ FIXES = {
 
 
 def engine_support(facts: FleetFacts) -> list[Finding]:
-    return [finding for name in facts.fleet.names for finding in _engine_support(facts.hosts[name])]
+    return [finding for name in facts.fleet.names for finding in _engine_support(facts, facts.hosts[name])]
 
 
-def _engine_support(host: HostFacts) -> Iterator[Finding]:
+def _engine_support(facts: FleetFacts, host: HostFacts) -> Iterator[Finding]:
     engine, unit, name = host.engine, host.unit, host.name
     if isinstance(engine, Absent) or isinstance(unit, Absent):
-        yield from missing(host)
+        yield from missing(facts, host)
     elif version(engine.version) < ATTACHABLE:
         seen = f"Docker {engine.version} has no swarm networks that containers can join"
         fix = "upgrade the engine, or use a cluster store: `backend: consul`"

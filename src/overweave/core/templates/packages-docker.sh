@@ -1,0 +1,75 @@
+# Two more actions for packages.sh, which stands after this. other-engine.sh stands before it.
+# find_docker prints the packages that bring Docker, if the package manager can install them.
+# install_docker installs the given ones, else those that it finds. They go on no list, because they stay.
+# Exit code 69: no repository has Docker, and the last line has the ID and ID_LIKE of the system.
+not_offered() {
+  sed -n 's/^ID\(_LIKE\)\{0,1\}=//p' /etc/os-release | tr -d "\"'" | tr '\n' ' '
+  exit 69
+}
+has_candidate() { apt-cache $lists policy "$1" 2> /dev/null | grep -A 2 -xF "$1:" | grep -q 'Candidate: [^(]'; }
+choose_debs() {
+  # One repository that fails need not be Docker's.
+  apt $lists -o Acquire::Languages=none update || exit_if_locked
+  for chosen in docker-ce docker.io ""; do [ "$chosen" ] && has_candidate "$chosen" && break; done
+  if [ ! "$chosen" ]; then
+    ! grep -E '^(E:|W: Failed to fetch)' "$scratch/said" >&2 || exit 1
+    not_offered
+  fi
+  # Of what is only recommended, these are needed: the client (Debian 13), the CAs of registries, and the
+  # program that loads the profile of containers into a kernel with AppArmor.
+  needed="docker-cli ca-certificates $(grep -qs Y /sys/module/apparmor/parameters/enabled && echo apparmor)"
+  recommended=$(apt-cache $lists depends "$chosen" | sed -n 's/^ .Recommends: //p')
+  for package in $needed; do
+    echo "$recommended" | grep -qxF "$package" && ! present "$package" && has_candidate "$package" &&
+      chosen="$chosen $package"
+  done
+}
+choose_rpm() {
+  # By name alone: on RHEL, podman-docker provides "docker", and `dnf install docker` would take that.
+  run "$manager" -q -y list docker-ce moby-engine docker || grep -qi 'no matching packages' "$scratch/said" || fail
+  for chosen in docker-ce moby-engine docker; do grep -q "^$chosen\.[a-z0-9_]*\( \|\$\)" "$scratch/said" && return; done
+  not_offered
+}
+choose_docker() {
+  case $manager in
+  apt-get) choose_debs ;;
+  dnf | yum) choose_rpm ;;
+  *) chosen=docker ;;
+  esac
+}
+
+# Nothing is downloaded but the lists: a hundred megabytes would not arrive in the time of a question.
+find_docker() {
+  mkdir -p "$scratch/lists/partial"
+  lists="-o Dir::State::lists=$scratch/lists -o Dir::Cache::pkgcache=$scratch/cache -o Dir::Cache::srcpkgcache="
+  choose_docker
+  case $manager in
+  # Unlike -qq, -q says which dependency is unmet.
+  apt-get) run apt-get -q $lists --simulate --no-install-recommends --no-remove install $chosen || fail ;;
+  dnf | yum)
+    run "$manager" --assumeno --exclude=podman-docker install $chosen ||
+      grep -Eq '^(Operation aborted|Exiting on user command)' "$scratch/said" || fail
+    ;;
+  *) try $chosen ;;
+  esac
+  echo "$chosen"
+}
+install_docker() {
+  # While this run waited for the lock, its holder may have installed one, as cloud-init does.
+  if found=$(other_engine); then
+    echo "the host has got another engine meanwhile: $found" >&2
+    exit 1
+  fi
+  if ! command -v dockerd > /dev/null; then
+    lists=
+    choose_docker
+    [ $# -gt 0 ] || set -- $chosen
+    case $manager in
+    apt-get) apt -o Dpkg::Options::=--force-confold --no-install-recommends --no-remove install "$@" ;;
+    dnf | yum) run "$manager" -y --exclude=podman-docker install "$@" ;;
+    zypper) run zypper --non-interactive install --no-recommends "$@" ;;
+    pacman) run pacman --sync --noconfirm --needed "$@" ;;
+    esac || fail
+  fi
+  run systemctl enable docker.service || fail
+}

@@ -1,0 +1,128 @@
+"""What preflight says about hosts without Docker, and the plan that installs it."""
+
+from dataclasses import replace
+
+import pytest
+from tests.golden.site import Site, inventory_of
+
+from overweave.backends.choice import choose_backend
+from overweave.cli.report import text
+from overweave.cli.report.terminal import console
+from overweave.core.command import Result, query
+from overweave.overlay import install_docker
+from overweave.overlay.preflight.checks import findings
+from overweave.remote.facts.other_engine import parse_other_engine
+from overweave.remote.facts.python import Python
+from overweave.remote.packages import DockerOffer, parse_offer
+
+DEBIAN = DockerOffer(("docker.io", "docker-cli"))
+
+
+def bare(offer=DEBIAN, **box):
+    """host2 has no Docker."""
+    site = Site(inventory_of(3))
+    for key, value in ({"installed": False, "has_unit": False} | box).items():
+        setattr(site.boxes["host2"], key, value)
+    facts = site.facts()
+    if offer is None:
+        return facts
+    return replace(facts, fleet=replace(facts.fleet, install_docker=True), docker_offers={"host2": offer})
+
+
+def with_host2(facts, **changes):
+    return replace(facts, hosts={**facts.hosts, "host2": replace(facts.hosts["host2"], **changes)})
+
+
+def of_engines(facts):
+    return [finding for finding in findings(facts) if finding.check.startswith("engine.")]
+
+
+def test_the_plan_installs_docker_for_good_and_python_until_the_teardown():
+    facts = with_host2(bare(), python=Python(missing=True))
+    assert [(found.check, found.severity) for found in of_engines(facts)] == [("engine.install", "note")]
+    plan = install_docker.plan(facts, facts.fleet.names)
+    assert [(step.host, str(step), step.undo() is None) for step in plan.steps] == [
+        ("host2", "install Docker (docker.io, docker-cli) with apt-get, enable and start it", True),
+        ("host2", "install python3", False),
+    ]
+    with (terminal := console()).capture() as shown:
+        terminal.print(text.plan(plan, facts.fleet.names))
+    assert "then: preflight of the new engines, and a second plan with the overlay" in shown.get()
+
+
+def test_only_hosts_that_may_change_get_it_and_only_with_the_option():
+    assert not install_docker.plan(bare(), ["host3"])
+    assert not install_docker.plan(bare(None), ["host2"])
+
+
+def test_auto_is_a_swarm_while_the_version_of_an_engine_is_unknown():
+    facts = bare()
+    fleet = replace(facts.fleet, store=replace(facts.fleet.store, decided=False))
+    assert choose_backend(fleet, facts.hosts)[0] == "swarm"
+    assert choose_backend(replace(fleet, install_docker=False), facts.hosts)[0] == "consul"
+
+
+@pytest.mark.parametrize(
+    ("manager", "status", "said", "seen", "fix"),
+    [
+        ("dnf", 69, "rhel fedora ", "none of its", "download.docker.com/linux/rhel/docker-ce.repo`"),
+        ("dnf", 69, "rocky rhel centos fedora ", "none of its", "/linux/centos/docker-ce.repo`"),
+        ("yum", 69, "amzn centos rhel fedora ", "none of its", "`yum makecache`"),
+        ("apt-get", 69, "ubuntu debian ", "none of its", "`apt-get update`"),
+        (
+            "apt-get",
+            1,
+            " containerd.io : Conflicts: runc\nE: Unable to correct problems",
+            "installed: containerd.io : Conflicts: runc",
+            "`apt-get update`",
+        ),
+        (
+            "dnf",
+            1,
+            "Error: \n Problem: nothing provides libcgroup\n(try to add '--skip-broken')",
+            "installed: Problem: nothing provides libcgroup",
+            "`dnf makecache`",
+        ),
+    ],
+)
+def test_a_host_that_cannot_get_it_is_refused_with_the_cause(manager, status, said, seen, fix):
+    offer = parse_offer(Result(query("true"), status, said, ""))
+    (found,) = of_engines(bare(offer, package_manager=manager))
+    assert (found.severity, seen in found.seen, fix in found.fix) == ("error", True, True), found
+
+
+def test_a_slow_package_manager_is_a_warning_and_chooses_the_packages_itself():
+    facts = bare(parse_offer(Result(query("true"), 124, "", "")))
+    assert [found.severity for found in of_engines(facts)] == ["warning"]
+    (step,) = install_docker.plan(facts, ["host2"]).steps
+    assert str(step) == "install Docker with apt-get, enable and start it"
+
+
+def test_the_option_is_not_advised_without_a_package_manager():
+    (found,) = of_engines(bare(None, package_manager=""))
+    assert found.fix.startswith("install Docker yourself")
+
+
+def test_an_engine_whose_bridge_would_cut_the_operator_off_is_not_installed():
+    found, _ = of_engines(bare(came_from="172.17.4.9"))
+    assert (found.check, found.severity) == ("engine.bridge", "error")
+    assert "172.17.0.0/16, and your ssh connection to host2 comes from 172.17.4.9" in found.seen
+    (found,) = of_engines(bare(came_from="172.17.4.9", daemon_json={"bip": "172.30.0.1/24"}))
+    assert found.severity == "note"
+
+
+@pytest.mark.parametrize(
+    ("said", "seen", "fix"),
+    [
+        ("snap\n", "as a snap", "`snap remove docker`"),
+        ("rootless ann\n", "the user ann has rootless Docker", "`systemctl enable --now docker`"),
+        ("podman /usr/bin/podman\n", "has Podman (/usr/bin/podman)", "`apt-get remove podman`"),
+        ("podman-docker /usr/bin/docker\n", "leads to Podman", "`apt-get remove podman podman-docker`"),
+        ("path /opt/$x/dockerd\n", "PATH has no dockerd", "`ln -s '/opt/$x/dockerd' /usr/bin/dockerd`"),
+        ("socket\n", "another program listens", "`ss -xlp | grep docker.sock`"),
+    ],
+)
+def test_each_other_engine_has_its_own_refusal(said, seen, fix):
+    (found,) = of_engines(with_host2(bare(None), engine=parse_other_engine(said)))
+    assert (found.check, found.severity) == ("engine.other", "error")
+    assert (seen in found.seen, fix in found.fix) == (True, True), found
