@@ -4,6 +4,7 @@
 #                    The peer waits for that by itself, so the pause does not depend on how far away ssh is
 #   use              on the host: takes the new key, and greets all peers
 #   keep OLD NEW     on each peer: fails unless it has changed to the new key
+# wg gets pipes and no files, as in tunnel.sh.
 set -e
 umask 077
 export PATH="$PATH:/usr/sbin:/sbin" LC_ALL=C
@@ -30,9 +31,10 @@ keepalives() { # SECONDS, or \2 for each peer's own
 case $2 in
 make)
   cp private.key private.key.before
-  wg genkey > private.key.next
+  made=$(wg genkey)
+  echo "$made" > private.key.next
   sync private.key.before private.key.next 2> /dev/null || true
-  wg pubkey < private.key.next
+  echo "$made" | wg pubkey
   ;;
 expect)
   allowed=$(shown allowed-ips "$old" | tr ' ' ,) keepalive=$(shown persistent-keepalive "$old")
@@ -47,7 +49,7 @@ use)
   peers=$(wg show "$name" persistent-keepalive)
   off=$(keepalives off) on=$(keepalives 25)
   # WireGuard greets a peer at once when its keepalive is switched on.
-  wg set "$name" private-key private.key $off
+  cat private.key | wg set "$name" private-key /dev/stdin $off
   [ "$peers" ] || exit 0
   wg set "$name" $on
   wg set "$name" $(keepalives '\2')

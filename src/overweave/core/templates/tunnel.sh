@@ -3,6 +3,7 @@
 #   meet           takes a new peers.conf from standard input, and calls nobody yet
 #   call SECONDS   calls the peers that this host has to call, and prints the keys of those that don't answer
 #   watch          looks up the names of peers again that are silent: WireGuard does that only once
+# wg gets pipes and no files, not even by `<` or `>`: its AppArmor profile allows only those in /etc/wireguard.
 set -e
 umask 077
 export PATH="$PATH:/usr/sbin:/sbin" LC_ALL=C WG_ENDPOINT_RESOLUTION_RETRIES=2
@@ -44,7 +45,11 @@ case $1 in
 up)
   # First of all: from now on, nothing of the overlay passes outside of the tunnel.
   sh ./guard.sh up
-  [ -s private.key ] || { wg genkey > private.key.new && mv private.key.new private.key; }
+  [ -s private.key ] || {
+    made=$(wg genkey)
+    echo "$made" > private.key.new
+    mv private.key.new private.key
+  }
   if ! ip link show dev "$name" > /dev/null 2>&1 && ! ip link add "$name" type wireguard 2> /dev/null; then
     # A program does what this kernel can't.
     [ -c /dev/net/tun ] || modprobe tun || true
@@ -56,7 +61,8 @@ up)
       sleep 0.05
     done
   fi
-  [ "$(wg show "$name" private-key)" = "$(cat private.key)" ] || wg set "$name" private-key private.key
+  [ "$(wg show "$name" private-key)" = "$(cat private.key)" ] ||
+    cat private.key | wg set "$name" private-key /dev/stdin
   [ "$(wg show "$name" listen-port)" = "$port" ] || wg set "$name" listen-port "$port"
   load
   for old in $(ip -4 -o address show dev "$name" | sed 's/.* inet \([^ ]*\) .*/\1/'); do
