@@ -28,6 +28,7 @@ TASKS = (
     "deploy-overlay",
     "destroy-overlay",
     "doctor",
+    "forward",
     "init",
     "inventory-example",
     "inventory-schema",

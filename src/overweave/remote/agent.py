@@ -14,7 +14,7 @@ from overweave.agent.protocol import words_of
 from overweave.core.command import query_script
 from overweave.core.errors import ConnectionProblem
 from overweave.core.parallel import Cancel
-from overweave.core.protocols import Clock, Reader
+from overweave.core.protocols import Clock, Reader, Stream
 
 TICK, SEND_SECONDS = 0.25, 10.0
 NO_PYTHON = "the host has no Python 3.8 or later"
@@ -73,6 +73,15 @@ sys.modules["agent"] = type(sys)("agent")
 """
 
 
+def start(
+    reader: Reader, name: str, token: str, arguments: Iterable[object], *, seconds: int, namespace: str = ""
+) -> Stream:
+    """The input and output of a program, for one that does not talk in lines. See `Program`."""
+    text = bundle(name).encode()
+    words = map(str, (seconds, len(text), token, *arguments))
+    return reader.start(replace(query_script(START, namespace, LOADER, *words), stdin=text))
+
+
 class Report(Protocol):
     """What a program has reported so far."""
 
@@ -111,9 +120,7 @@ class Program(Generic[R]):
         self._host = reader.host.name
         self._data = bytearray()
         self._read = 0
-        text = bundle(name).encode()
-        words = map(str, (seconds, len(text), token, *arguments))
-        self._stream = reader.start(replace(query_script(START, namespace, LOADER, *words), stdin=text))
+        self._stream = start(reader, name, token, arguments, seconds=seconds, namespace=namespace)
 
     def tell(self, lines: Iterable[str]) -> None:
         """Send lines. If that fails, the next `listen` finds that the program has ended."""

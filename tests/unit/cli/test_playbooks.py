@@ -162,7 +162,7 @@ def test_every_task_that_a_runbook_may_call_is_in_its_one_import():
         "show_inventory",
         "store_token",
     }
-    interactive |= {"alert_rules", "watch"}
+    interactive |= {"alert_rules", "forward", "watch"}
     assert names - interactive <= set(re.findall(r"\w+", Path(runbook.__file__).read_text()))
 
 

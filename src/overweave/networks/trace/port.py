@@ -84,8 +84,7 @@ def check_port(
     assert own is not None
     assert far is not None
     session.progress("", f"trying {port}")
-    (sockets,) = session.hosts[target.host].ask(query_script(_SOCKETS, target.sandbox, port.protocol))
-    check = with_sockets(PortCheck(port, far.address), sockets.stdout)
+    check = ask_sockets(session, target, PortCheck(port, far.address))
     here, there = Netns(source.host, source.sandbox), Netns(target.host, target.sandbox)
     if port.protocol == UDP:
         return send_datagrams(session, check, here, there, own.address)
@@ -95,6 +94,12 @@ def check_port(
     (probe,) = done.by_spot[here].probes[far.address, port.number]
     arrives = bool(probe.task or probe.answer == OPEN) if done.watched else None
     return replace(check, arrives=arrives, answer=probe.answer)
+
+
+def ask_sockets(session: Session, target: ContainerFact, check: PortCheck) -> PortCheck:
+    """Add where the container listens."""
+    (sockets,) = session.hosts[target.host].ask(query_script(_SOCKETS, target.sandbox, check.port.protocol))
+    return with_sockets(check, sockets.stdout)
 
 
 def with_sockets(check: PortCheck, table: str) -> PortCheck:

@@ -13,13 +13,14 @@ from overweave.core.protocols import EngineReader, Json, unless_gone
 from .parsing import nested, reading_answer, text, text_at, texts
 
 PROJECT, SERVICE = "com.docker.compose.project", "com.docker.compose.service"
+SWARM_SERVICE = "com.docker.swarm.service.name"
 
 
 @frozen
 class Attachment:
     """``endpoint`` is the endpoint's id, "" while the container does not run. ``created`` is in seconds
     since 1970. ``fixed``: the user chose the container's address. ``project`` and ``service`` are those of
-    Compose, "" for other containers."""
+    Compose, "" for other containers. ``swarm_service`` is the service of which it is a task."""
 
     container: str
     running: bool
@@ -32,6 +33,7 @@ class Attachment:
     fixed: bool = False
     project: str = ""
     service: str = ""
+    swarm_service: str = ""
 
     @property
     def has_dns(self) -> bool:
@@ -72,6 +74,7 @@ def parse_attachments(containers: Iterable[Json]) -> tuple[Attachment, ...]:
                     fixed=bool(nested(endpoint, "IPAMConfig", "IPv4Address")),
                     project=one_line(labels.get(PROJECT) or "", 100),
                     service=one_line(labels.get(SERVICE) or "", 100),
+                    swarm_service=one_line(labels.get(SWARM_SERVICE) or "", 100),
                 )
             )
     return tuple(attachments)

@@ -10,7 +10,7 @@ from overweave.core.errors import EngineError
 from overweave.core.frozen import frozen
 from overweave.core.model import PROBE_LABEL
 from overweave.core.protocols import EngineReader, Json
-from overweave.remote.facts.parsing import ipv4, nested, objects, reading_answer, text, text_at
+from overweave.remote.facts.parsing import ipv4, nested, objects, reading_answer, text, text_at, texts
 
 OVER = frozenset({"complete", "failed", "rejected", "shutdown", "remove", "orphaned"})
 """The states of a task that no longer uses a network (swarmkit)."""
@@ -18,10 +18,12 @@ OVER = frozenset({"complete", "failed", "rejected", "shutdown", "remove", "orpha
 
 @frozen
 class Service:
-    """``networks`` are ids, or names if the user gave one and the engine stored it as it was."""
+    """``networks`` are ids, or names if the user gave one and the engine stored it as it was. ``aliases``
+    are pairs of such a network and another name of the service there."""
 
     name: str
     networks: frozenset[str] = frozenset()
+    aliases: frozenset[tuple[str, str]] = frozenset()
 
 
 @frozen
@@ -89,7 +91,8 @@ def _service(raw: Json) -> Service | None:
     networks = [attachment.get("Target") for attachment in attachments]
     networks += [address.get("NetworkID") for address in addresses]
     ids = frozenset(text(network) for network in networks if network)
-    return Service(text(spec.get("Name") or raw["ID"]), ids)
+    aliases = ((text_at(one, "Target"), name) for one in attachments for name in texts(one.get("Aliases")))
+    return Service(text(spec.get("Name") or raw["ID"]), ids, frozenset(aliases))
 
 
 def _joined(raw: Json) -> list[Joined]:

@@ -1,0 +1,1 @@
+"""Makes a port of a container reachable on the operator's loopback."""

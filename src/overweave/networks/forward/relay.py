@@ -1,0 +1,83 @@
+"""The agent that connects to a port of one running container, as seen from here."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+
+from overweave.agent.forward import IDLE_SECONDS
+from overweave.agent.multiplex import GONE, PING, Link
+from overweave.agent.protocol import words_of
+from overweave.core.errors import ConnectionProblem, Refused
+from overweave.core.protocols import Reader, Stream
+from overweave.remote import agent
+from overweave.remote.facts.containers import ContainerFact
+
+TOKEN = "forward"  # noqa: S105 - it only marks the agent's first line
+START_SECONDS, PING_SECONDS = 60, 30
+LOOPBACK = ("127.0.0.1", "::1")
+
+
+class Relay:
+    """``gone``: the container has ended. Its last connections may still have data to deliver."""
+
+    def __init__(self, reader: Reader, container: ContainerFact, address: str, port: int) -> None:
+        """Raises `Refused` if the agent does not start, and `ConnectionProblem`."""
+        self.container, self.gone = container, False
+        # Loopback comes last, because servers often trust their clients there.
+        own = dict.fromkeys(filter(None, (address, *(e.address for e in container.endpoints), *LOOPBACK)))
+        arguments = (container.pid, port, *own)
+        self._stream = agent.start(
+            reader, "forward", TOKEN, arguments, seconds=IDLE_SECONDS, namespace=container.sandbox
+        )
+        try:
+            _await_ready(self._stream, container)
+        except BaseException:
+            self.close()
+            raise
+        self.link = Link(self._stream.recv, self._stream.sendall)
+        self._ended = threading.Event()
+        for work in (self._read, self._ping):
+            threading.Thread(target=work, daemon=True).start()
+
+    @property
+    def usable(self) -> bool:
+        return not self.gone and not self.link.ended
+
+    def close(self) -> None:
+        with contextlib.suppress(OSError, EOFError):
+            self._stream.close()
+
+    def _read(self) -> None:
+        self.link.run(self._on_frame)
+        self._ended.set()
+        self.close()
+
+    def _on_frame(self, kind: int, _: int) -> None:
+        self.gone = self.gone or kind == GONE
+
+    def _ping(self) -> None:
+        while not self._ended.wait(PING_SECONDS):
+            self.link.send(PING)
+
+
+def _await_ready(stream: Stream, container: ContainerFact) -> None:
+    line = b""
+    stream.settimeout(START_SECONDS)
+    try:
+        # Byte by byte, because frames follow.
+        while not line.endswith(b"\n") and len(line) < 100 and (byte := stream.recv(1)):
+            line += byte
+    except (OSError, EOFError) as e:
+        hint = "is the host up? Then run the same command again"
+        raise ConnectionProblem("the agent does not answer", host=container.host, hint=hint) from e
+    stream.settimeout(None)
+    words = words_of(TOKEN, line)
+    if words == ["missing", "python"]:
+        raise Refused(agent.NO_PYTHON, host=container.host, hint="`fab deploy-overlay` installs it")
+    if words != ["ready"]:
+        raise Refused(
+            f"the agent does not start in the network namespace of {container.name}",
+            host=container.host,
+            hint=f"does the container keep running? See `docker logs {container.name}` there",
+        )

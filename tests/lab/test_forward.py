@@ -1,0 +1,179 @@
+"""`fab forward` on real hosts, with real clients and servers."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import signal
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+
+import pytest
+from tests.lab.marks import on_both, on_current
+
+from overweave.lab.waiting import wait_for
+
+pytestmark = pytest.mark.lab
+
+SERVERS = "sh -c 'nc -ll -p 81 -e sha256sum & nc -ll -p 82 -e cat & exec httpd -f -p 80 -h /etc'"
+AGENTS = "pgrep -f '[ ]forward [0-9]+ [0-9]+ ' || :"
+SSHD = "/etc/ssh/sshd_config.d/00-forward.conf"
+
+
+def start(bed, host, name, options="--network overweave"):
+    bed.undo.append(lambda: bed.do(host, f"docker rm -f {name}"))
+    bed.do(host, f"docker run -d --name {name} --hostname {name}.{host} {options} {bed.image} {SERVERS}")
+    await_servers(bed, host, name)
+
+
+def await_servers(bed, host, name):
+    listening = f"nsenter -n -t $(docker inspect -f '{{{{.State.Pid}}}}' {name}) ss -Hltn"
+    wait_for(lambda: bed.do(host, listening).count("*:8") == 3, 60, "its servers")
+
+
+@contextmanager
+def forwarding(bed, *words):
+    """The process, and its first line of JSON."""
+    with bed.start("forward", *words, "--json", "-", inventory=bed.inventory) as process:
+        try:
+            line = process.stdout.readline()
+            assert line, process.stderr.read()
+            yield process, json.loads(line)
+        finally:
+            process.kill()
+
+
+def connect(forward):
+    return socket.create_connection((forward["address"], forward["port"]), timeout=120)
+
+
+def answer(sock, request):
+    with sock, sock.makefile("rb") as stream:
+        sock.sendall(request)
+        sock.shutdown(socket.SHUT_WR)
+        return stream.read()
+
+
+def hostname(sock):
+    return answer(sock, b"GET /hostname HTTP/1.0\r\n\r\n").decode().split()[-1]
+
+
+def await_line(process, text):
+    assert any(text in line for line in process.stderr), text
+
+
+@on_both
+def test_a_name_leads_to_its_container_wherever_that_runs(deployed):
+    start(deployed, "host2", "shop-1", "--network overweave --network-alias shop")
+    listening = deployed.do("host2", "ss -Hltnx | wc -l")
+    with forwarding(deployed, "shop:80") as (process, forward):
+        assert (forward["address"], forward["host"], forward["container"]) == ("127.0.0.1", "host2", "shop-1")
+        assert hostname(connect(forward)) == "shop-1.host2"
+        assert deployed.do("host2", "ss -Hltnx | wc -l") <= listening
+        deployed.do("host2", "docker kill shop-1")
+        await_line(process, "shop-1 has stopped")
+        start(deployed, "host3", "shop-2", "--network overweave --network-alias shop")
+        assert hostname(connect(forward)) == "shop-2.host3"
+        assert json.loads(process.stdout.readline())["host"] == "host3"
+        assert deployed.do("host3", AGENTS)
+        process.send_signal(signal.SIGINT)
+        assert process.wait(60) == 0
+    for host in ("host2", "host3"):
+        wait_for(lambda host=host: not deployed.do(host, AGENTS), 30, "the end of the agent")
+
+
+@on_current
+def test_many_connections_and_a_large_transfer_through_a_hardened_sshd(deployed):
+    start(deployed, "host2", "echo")
+    deployed.undo.append(lambda: deployed.do("host2", f"rm -f {SSHD}; systemctl reload ssh"))
+    deployed.do("host2", f"printf 'DisableForwarding yes\\nMaxSessions 3\\n' > {SSHD}; systemctl reload ssh")
+    wait_for(lambda: deployed.do("host2", "ss -Hltn sport = :22"), 30, "sshd")
+    data = os.urandom(8 << 20)
+    with forwarding(deployed, "echo:82") as (process, forward), ExitStack() as stack:
+        many = []
+        for number in range(40):
+            many.append(stack.enter_context(connect(forward)))
+            many[-1].sendall(bytes([number]))
+            assert many[-1].recv(1) == bytes([number])
+        with ThreadPoolExecutor(1) as pool, many[0].makefile("rb") as stream:
+            pool.submit(many[0].sendall, data)
+            assert hashlib.sha256(stream.read(len(data))).digest() == hashlib.sha256(data).digest()
+        assert [answer(sock, b"bye") for sock in many[1:]] == [b"bye"] * 39
+        process.kill()
+        with pytest.raises(ConnectionResetError):
+            many[0].recv(1)
+    wait_for(lambda: not deployed.do("host2", AGENTS), 30, "the end of the agent")
+
+
+@on_current
+@pytest.mark.long
+def test_what_can_not_be_forwarded_is_refused_with_the_next_step(deployed):
+    start(deployed, "host1", "web")
+    start(deployed, "host2", "alone", "")
+    for host in ("host1", "host2"):
+        project = f"-l com.docker.compose.project=of-{host} -l com.docker.compose.service=db"
+        start(deployed, host, f"db-{host}", f"--network overweave {project}")
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        for words, status, said in (
+            ("web", 2, "give NAME:PORT"),
+            ("wbe:80", 2, "there is no container 'wbe'\n  -> did you mean host1:web?"),
+            ("web:90", 4, "host1: nothing listens at TCP port 90 of web\n  -> it listens at 80, 81, 82"),
+            (f"web:80 --port {port}", 2, f"local port {port}: Address already in use"),
+            ("alone:80", 4, "alone is not on network overweave\n  -> add --network bridge"),
+            ("db:80", 2, "'db' is ambiguous: host1:db-host1, host2:db-host2"),
+        ):
+            ran = deployed.fab("forward", *words.split())
+            assert (ran.status, said in ran.said) == (status, True), ran
+    with forwarding(deployed, "alone:80", "--network", "bridge") as (_, forward):
+        assert hostname(connect(forward)) == "alone.host2"
+    with forwarding(deployed, "host2:db:80") as (_, forward):
+        assert hostname(connect(forward)) == "db-host2.host2"
+
+
+@on_current
+@pytest.mark.long
+def test_it_outlasts_a_deployment_and_a_restart_but_not_its_ssh_connection(deployed):
+    start(deployed, "host2", "web")
+    data = os.urandom(64 << 20)
+    with forwarding(deployed, "web:81") as (process, forward):
+        assert answer(connect(forward), data).split()[0].decode() == hashlib.sha256(data).hexdigest()
+        deployed.deploy("--wait-lock", "1").ok()
+        deployed.do("host2", "docker restart -t 0 web")
+        await_servers(deployed, "host2", "web")
+        assert answer(connect(forward), b"").split()[0].decode() == hashlib.sha256().hexdigest()
+
+        deployed.do("host2", "docker exec web killall nc")
+        with connect(forward) as refused, pytest.raises(ConnectionResetError):
+            refused.recv(1)
+        await_line(process, "port 81 of web: Connection refused")
+
+        deployed.do("host2", "kill -KILL $(ss -Htnp state established sport = :22 | grep -oP 'pid=\\K\\d+')")
+        await_line(process, "host2: the ssh connection is gone")
+        assert process.wait(60) == 3
+
+
+@on_current
+@pytest.mark.long
+def test_a_service_of_the_swarm_is_found_by_its_name_and_its_alias(deployed):
+    deployed.undo.append(lambda: wait_for(lambda: not tasks(), 120, "the end of the tasks"))
+    deployed.undo.append(lambda: deployed.do("host1", "docker service rm shop_web"))
+
+    def tasks():
+        listed = "docker ps -a -f label=com.docker.swarm.task --format '{{.Names}}'"
+        return [
+            (host.name, name) for host in deployed.hosts for name in deployed.do(host.name, listed).split()
+        ]
+
+    options = "--endpoint-mode dnsrr --replicas 2 --network name=overweave,alias=front --stop-grace-period 0s"
+    deployed.do("host1", f"docker service create -q --name shop_web {options} {deployed.image} {SERVERS}")
+    for name in ("shop_web", "front"):
+        with forwarding(deployed, f"{name}:82") as (process, forward):
+            assert (forward["replicas"], answer(connect(forward), b"1")) == (2, b"1")
+            if name == "front":
+                deployed.do(forward["host"], f"docker kill {forward['container']}")
+                await_line(process, "has stopped")
+                assert answer(connect(forward), b"2") == b"2"
+                assert json.loads(process.stdout.readline())["container"] != forward["container"]
