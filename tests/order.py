@@ -17,8 +17,8 @@ CHAINS = (
     (CURRENT_ID, "scenarios preflight_hosts preflight_pairs take_back access nodes swarm"),
     (
         CURRENT_ID,
-        "audit hostile lock silent_hosts bench root_cause trace forward proof egress tune tunnel_move "
-        "diagnosis tunnel interrupt",
+        "audit hostile lock silent_hosts bench root_cause trace forward unit_start proof egress tune "
+        "tunnel_move diagnosis tunnel interrupt",
     ),
     (CURRENT_ID, "check campaign monitor alerts watch"),
     ("", "deploy store secrets reports proof diagnosis trace faults runbooks doctor data_lost boot migrate"),

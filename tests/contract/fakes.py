@@ -47,6 +47,8 @@ PROGRAMS = [
     "sha256sum",
     "head",
     "grep",
+    "date",
+    "uniq",
     "sed",
     "stat",
     "test",
@@ -73,8 +75,11 @@ echo "$*" >> "$ROOT/systemctl.log"
 """
 JOURNALCTL = """\
 #!/bin/sh
-[ "$*" = "-u docker.service -o cat -n 8 --no-pager" ] || { echo "unrecognized option: $*" >&2; exit 1; }
-cat "$ROOT/wont-start"
+case "$*" in
+--sync) ;;
+*" _SYSTEMD_UNIT=docker.service "*) cat "$ROOT/wont-start" ;;
+*) echo "unrecognized option: $*" >&2; exit 1 ;;
+esac
 """
 
 

@@ -45,7 +45,10 @@ echo "$*" >> "$ROOT/log"
 """
 JOURNALCTL = """\
 #!/bin/sh
-printf 'first\\noverweave-consul.service: Scheduled restart job\\n==> no such key\\n'
+case "$*" in
+*_SYSTEMD_UNIT=overweave-consul.service*) printf 'first\\n==> no such key\\n' ;;
+*) exit 9 ;;
+esac
 """
 CONSUL = """\
 #!/bin/sh
@@ -173,7 +176,7 @@ def test_a_quorum_is_forgotten_and_recovered_in_its_own_folder(place):
     fill(place.data)
     place.do(RecoverQuorum("h", "why", "id", "10.0.0.1:8300", "service"))
     assert '"address": "10.0.0.1:8300"' in (place.data / "raft/peers.json").read_text()
-    assert place.log == [f"stop {UNIT}", f"start {UNIT}"]
+    assert place.log == [f"stop {UNIT}", f"reset-failed {UNIT}", f"start {UNIT}"]
     place.do(ForgetQuorum("h", "why", "service"))
     assert [p.name for p in place.data.iterdir()] == ["node-id"]
     assert place.log[-1] == f"stop {UNIT}"

@@ -193,7 +193,6 @@ def test_an_engine_that_does_not_start_says_its_last_words(hosts):
         "a: the engine does not start:\n"
         "    unable to configure the Docker daemon\n"
         "    failed\n"
-        "    Job for docker.service failed.\n"
         "  -> see `journalctl -u docker` on the host; `fab destroy-overlay` restores its unit"
     )
 

@@ -24,22 +24,14 @@ from overweave.remote.undo import UndoRecord
 from .base import HostStep, Removal, does_not_start, no_undo
 from .context import StepContext
 from .gossip import GOSSIP_SECONDS
+from .unit_start import START_UNIT
 
 SHOWN = 5_000_000
 """Uploads of more bytes than this show their progress."""
 RESTART_SECONDS = 90
 """An engine that can't bring its overlay up delays its own start by 60 s (measured)."""
 STOP = 'systemctl stop docker.socket 2>/dev/null; timeout "$2" systemctl stop "$1"'
-RESTART = """\
-systemctl daemon-reload && {
-  systemctl reset-failed "$1" 2>/dev/null
-  timeout "$2" systemctl restart "$1"
-} && exit
-status=$?
-[ "$status" != 124 ] || echo "it was not up after $2 s"
-journalctl -u "$1" -o cat -n 8 --no-pager 2>/dev/null
-exit $status
-"""
+RESTART = f'{START_UNIT}systemctl daemon-reload && start_unit restart "$1" "$2"'
 _REMOVE_IMAGE = """\
 # An engine goes on with an upload that was broken off when all of it had arrived.
 n=0

@@ -19,6 +19,7 @@ from overweave.remote.undo import ASIDE, UndoRecord, write_back
 
 from .base import HostStep, Removal
 from .context import StepContext
+from .unit_start import START_UNIT
 
 RELOAD = f"""\
 if systemctl --quiet is-active {UNIT}; then
@@ -65,7 +66,7 @@ systemctl --quiet --no-reload enable "$unit"
 systemctl daemon-reload
 """
 """Arguments: the unit, then the path and the text of each of its files."""
-START_UNIT = """\
+_START_AT_ONCE = """\
 case $unit in
 *.timer)
   # systemd takes a timer whose calendar it can't read, and leaves that out.
@@ -76,20 +77,10 @@ case $unit in
   }
   systemctl restart "$unit"
   ;;
-overweave-shim-*)
-  systemctl restart "$unit" || {
-    journalctl -u "$unit" -o cat -n 4 --no-pager 2>/dev/null
-    exit 1
-  }
-  ;;
+overweave-shim-*) start_unit restart "$unit" 300 ;;
 esac
 """
-START_TUNING = """\
-since=$(date +%s)
-systemctl start "$1" 2> /dev/null && exit
-journalctl -t "$1" --since "@$since" -o cat -n 4 --no-pager | uniq
-exit 1
-"""
+START_TUNING = f'{START_UNIT}start_unit start "$1" 300'
 REMOVE_UNIT = """\
 unit=$1 folder=$2
 shift 2
@@ -240,7 +231,7 @@ class InstallUnit(FileStep):
 
     def change(self) -> Change:
         words = (word for file in self.files.items() for word in file)
-        script = ENABLE_UNIT + START_UNIT
+        script = ENABLE_UNIT + START_UNIT + _START_AT_ONCE
         if obsolete := sorted(self.previous.keys() - self.files.keys()):
             # If the unit is running its former script, that would miss them.
             script += f'rm -f {shlex.join(obsolete)}\nsystemctl --no-block try-restart "$unit"\n'

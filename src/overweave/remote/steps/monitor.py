@@ -15,16 +15,12 @@ from overweave.remote.undo import ASIDE, UndoRecord
 from .base import HostStep, Repair, does_not_start
 from .context import StepContext
 from .files import REMOVE_UNIT, RemoveUnit, write_file
+from .unit_start import START_UNIT
 
 START = f"""\
 systemctl --quiet --no-reload enable {UNIT} && systemctl daemon-reload || exit
-systemctl reset-failed {UNIT} 2> /dev/null
-since=$(date +%s)
 # The monitor tells systemd when it listens at its ports, and this waits for that.
-said=$(timeout 90 systemctl restart {UNIT} 2>&1) && exec rm -f -- "$@"
-journalctl --sync 2> /dev/null
-journalctl -q -t {NAME} --since "@$since" -o cat --no-pager 2> /dev/null | uniq | grep . || echo "$said"
-exit 1
+{START_UNIT}start_unit restart {UNIT} 90 && exec rm -f -- "$@"
 """
 """Arguments: files that the former monitor has written, and this one does not."""
 _SET_ASIDE = f"""\

@@ -18,6 +18,7 @@ from overweave.remote.undo import UndoRecord, bring_back, container_aside, if_ex
 
 from .base import HostStep, Removal, does_not_start
 from .context import StepContext
+from .unit_start import START_UNIT
 
 MOST_STARTS = 3
 _DOCKER = 'docker() { command docker -H unix:///var/run/docker.sock "$@"; }\n'
@@ -48,24 +49,18 @@ set -e
 folder=$2
 test -d "$folder/raft"
 systemctl stop "$1"
-{_PEERS}systemctl start "$1"
+{_PEERS}{START_UNIT}start_unit start "$1" 300
 """
-RUN = """\
+RUN = f"""\
 # A running store is not stopped for settings that Consul refuses.
-said=$(consul validate "$4" "$5" 2>&1) || { printf '%s\\n' "$said"; exit 1; }
+said=$(consul validate "$4" "$5" 2>&1) || {{ printf '%s\\n' "$said"; exit 1; }}
 umask 022
 printf %s "$3" > "$2.new" && mv "$2.new" "$2" || exit
 sync "$2" 2> /dev/null
 systemctl daemon-reload && systemctl --quiet enable "$1" || exit
-systemctl reset-failed "$1" 2> /dev/null
-timeout 60 systemctl restart "$1" && exit
-journalctl -u "$1" -o cat -n 8 --no-pager 2> /dev/null
-exit 1
+{START_UNIT}start_unit restart "$1" 60
 """
-START = """\
-systemctl reset-failed "$1" 2> /dev/null
-timeout 60 systemctl start "$1"
-"""
+START = f'{START_UNIT}start_unit start "$1" 60'
 REMOVE = """\
 systemctl --quiet disable "$1" 2> /dev/null
 timeout 60 systemctl stop "$1" 2> /dev/null
@@ -96,7 +91,7 @@ rm -rf "$folder"/*
 cp -a "$3/." "$folder/"
 """
 TAIL_CONTAINER = 'docker -H unix:///var/run/docker.sock logs --tail 5 "$1" 2>&1'
-TAIL_SERVICE = 'journalctl -u "$1" -o cat -n 12 --no-pager 2>&1 | grep -v "^overweave-consul" | tail -n 5'
+TAIL_SERVICE = 'journalctl "_SYSTEMD_UNIT=$1" -o cat -n 5 --no-pager 2>&1'
 STARTS = 'systemctl show -p NRestarts --value "$1"'
 _NO_SERVICE = """\
 systemctl --quiet disable {unit} 2> /dev/null

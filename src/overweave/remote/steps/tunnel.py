@@ -16,6 +16,7 @@ from overweave.remote.undo import UndoRecord, write_back
 from .base import HostStep, Removal, some
 from .context import StepContext
 from .files import ENABLE_UNIT
+from .unit_start import START_UNIT
 
 ENABLE_GUARD = f"systemctl --quiet enable {GUARD_UNIT}\n"
 TRY_GUARD = f"""\
@@ -23,17 +24,7 @@ TRY_GUARD = f"""\
 systemctl --quiet is-active docker || [ ! -e /etc/systemd/system/docker.service.requires/{GUARD_UNIT} ] ||
   sh {GUARD} up
 """
-START = """\
-systemctl reset-failed "$unit" 2> /dev/null || true
-since=$(date +%s)
-said=$(systemctl reload-or-restart "$unit" 2>&1) || {
-  # An error shows the last lines only, and those of systemd would push out the script's own.
-  journalctl --sync 2> /dev/null || true
-  journalctl -q -t "${unit%.service}" --since "@$since" -o cat --no-pager 2> /dev/null | grep . ||
-    echo "$said"
-  exit 1
-}
-"""
+START = f'{START_UNIT}start_unit reload-or-restart "$unit" 300\n'
 CLOSE = """\
 file=$1 guard=$2
 shift 2
