@@ -1,0 +1,121 @@
+"""A virtual machine beside the hosts of a lab, for what their shared kernel lacks: AppArmor and WireGuard.
+
+It runs Debian unstable, whose AppArmor has the profiles of Ubuntu 25.04 and later. The processor is emulated,
+because /dev/kvm may exist and still run no guest.
+"""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.lab.bed import Bed
+
+from overweave.core.command import Result
+from overweave.lab import image, network
+from overweave.lab.box_recipe import MACHINE
+from overweave.lab.recipe import PACKAGES, Recipe
+from overweave.lab.shell import must, run
+from overweave.lab.waiting import wait_for
+
+NAME, QEMU = "vm", "qemu-system-x86_64"
+BOOT_SECONDS = 1500
+CUSTOMIZE = """\
+systemctl enable systemd-networkd.service ssh.service docker.service
+systemctl mask apt-daily.timer apt-daily-upgrade.timer e2scrub_all.timer fstrim.timer
+"""
+UNSTABLE = Recipe("sid", (*PACKAGES, *MACHINE, "docker-cli", "wireguard-tools"), CUSTOMIZE, {})
+# Compiling all profiles takes an emulated processor minutes, so a test loads those that it needs.
+MASKED = ("apparmor", "getty@tty1", "serial-getty@ttyS0", "e2scrub_reap", "systemd-networkd-wait-online")
+CABLE = """\
+address flush dev eth0
+link add switch up type bridge
+tuntap add tap0 mode tap
+link set eth0 master switch
+link set tap0 master switch up
+"""
+
+
+@dataclass(frozen=True)
+class VirtualMachine:
+    bed: Bed
+    address: str
+
+    def run(self, script: str) -> Result:
+        lab = self.bed.lab
+        login = (
+            "-F",
+            "none",
+            "-i",
+            str(lab.key),
+            f"-oUserKnownHostsFile={lab.known_hosts}",
+            "-oBatchMode=yes",
+        )
+        return run("ssh", *login, f"root@{self.address}", "sh -e", stdin=script.encode(), timeout=600)
+
+    def do(self, script: str) -> str:
+        result = self.run(script)
+        assert result.ok, f"{script}: {result.output}"
+        return result.stdout
+
+
+@contextmanager
+def virtual_machine(bed: Bed) -> Iterator[VirtualMachine]:
+    """The last host of the bed's inventory, as long as the block lasts. It has no route out of the lab."""
+    spec, root, disk = bed.lab.spec, image.of(UNSTABLE, str).rootfs, bed.folder / "disk"
+    number = spec.count + 1
+    machine, space = VirtualMachine(bed, str(spec.address(number))), spec.namespace(number)
+    with ExitStack() as stack:
+        stack.callback(disk.unlink, missing_ok=True)
+        files = {
+            "/root/.ssh/authorized_keys": bed.lab.key.with_suffix(".pub").read_text(),
+            "/etc/hostname": NAME,
+            "/etc/hosts": f"127.0.0.1 localhost\n{machine.address} {NAME}\n",
+            "/etc/resolv.conf": "",
+            "/etc/systemd/network/lab.network": "[Match]\nName=eth0\n[Network]\n"
+            f"Address={machine.address}/{spec.network.prefixlen}\n",
+        }
+        _write_disk(disk, root, files)
+        stack.callback(network.unplug, spec, number)
+        network.plug_in(spec, number)
+        must("ip", "-netns", space, "-batch", "-", stdin=CABLE.encode())
+        masks = " ".join(f"systemd.mask={unit}.service" for unit in MASKED)
+        qemu = subprocess.Popen(
+            (
+                *("setpriv", "--pdeathsig", "KILL", "nsenter", f"--net=/run/netns/{space}", QEMU),
+                *("-nodefaults", "-accel", "tcg,tb-size=512", "-m", "1024", "-display", "none"),
+                *("-serial", f"file:{bed.folder}/console", "-device", "virtio-rng-pci"),
+                *("-drive", f"file={disk},format=raw,if=virtio,cache=unsafe"),
+                *("-nic", "tap,ifname=tap0,script=no,downscript=no,model=virtio-net-pci"),
+                *("-kernel", root / "vmlinuz", "-initrd", root / "initrd.img", "-append"),
+                f"root=/dev/vda rw net.ifnames=0 console=ttyS0 mitigations=off quiet {masks} "
+                "systemd.default_timeout_start_sec=900",
+            )
+        )
+        stack.callback(qemu.wait)
+        stack.callback(qemu.kill)
+        with bed.lab.known_hosts.open("a") as known:
+            known.write(f"{machine.address} {(root / 'etc/ssh/ssh_host_ed25519_key.pub').read_text()}")
+        wanted = bed.wanted()
+        bed.write(
+            bed.inventory.name, wanted | {"hosts": wanted["hosts"] | {NAME: {"address": machine.address}}}
+        )
+
+        def is_up() -> bool:
+            assert qemu.poll() is None, "QEMU has ended"
+            return machine.run("systemctl start docker").ok
+
+        wait_for(is_up, BOOT_SECONDS, "the virtual machine's engine")
+        yield machine
+
+
+def _write_disk(disk: Path, root: Path, files: dict[str, str]) -> None:
+    must("mke2fs", "-q", "-t", "ext4", "-d", str(root), str(disk), "4G", timeout=600)
+    text = disk.with_name("file")
+    for path, content in files.items():
+        text.write_text(content)
+        commands = f"cd {Path(path).parent}\nrm {Path(path).name}\nwrite {text} {Path(path).name}\n"
+        must("debugfs", "-w", "-f", "-", str(disk), stdin=commands.encode())
