@@ -76,6 +76,7 @@ def gather_machines(session: Session, facts: FleetFacts) -> dict[str, machine.Ma
             clock=session.clock,
             flows=by_host[name],
             textfile=textfile,
+            tunnel=facts.fleet.tunnel is not None,
         ),
     ).all()
 

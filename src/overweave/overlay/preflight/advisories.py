@@ -56,18 +56,32 @@ def _beside_others(facts: FleetFacts, host: str, advisory: Advisory) -> bool:
 
 
 def _under_firewalld(facts: FleetFacts, host: str, advisory: Advisory) -> bool:
-    """Whether firewalld removes the rules of others when it reloads. It does so with iptables, and up to 1.x
-    also with nftables."""
-    machine = facts.machines.get(host)
-    tables = machine.firewall.tables if machine else ()
-    chains = [name for table in tables for name in table.chains]
-    return "filter_INPUT_ZONES" in chains or any(map(OF_FIREWALLD.fullmatch, chains))
+    """Whether firewalld removes the rules of others when it reloads. It does so with iptables, with direct
+    rules, and up to 1.x also with nftables."""
+    if not (machine := facts.machines.get(host)):
+        return False
+    chains = [name for table in machine.firewall.tables for name in table.chains]
+    is_old = "filter_INPUT_ZONES" in chains and not machine.reload.backported
+    return is_old or machine.reload.direct or any(map(OF_FIREWALLD.fullmatch, chains))
+
+
+def _locks(facts: FleetFacts, host: str, advisory: Advisory) -> bool:
+    wanted = facts.fleet.swarm.autolock
+    return bool(facts.swarm and facts.swarm.cluster.autolock) if wanted is None else wanted
+
+
+def _has_aliases(facts: FleetFacts, host: str, advisory: Advisory) -> bool:
+    contents = facts.swarm.contents if facts.swarm else None
+    return contents is not None and any(service.aliases for service in contents.services)
 
 
 CONDITIONS: Mapping[str, Callable[[FleetFacts, str, Advisory], bool]] = {
+    "any": lambda *_: True,
     "mixed": _beside_others,
     "port": lambda facts, *_: vxlan_port(facts) != VXLAN_PORT,
     "firewalld": _under_firewalld,
+    "autolock": _locks,
+    "aliases": _has_aliases,
     UPGRADE: lambda *_: False,
 }
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import grouped
+from overweave.core.printable import one_line
 from overweave.overlay.addresses import underlay_addresses
 from overweave.overlay.free_subnets import known
 from overweave.overlay.tunnel.connections import Pair, connections
@@ -30,12 +31,22 @@ def tools(facts: FleetFacts) -> Iterator[Finding]:
     for name in facts.fleet.names:
         has, manager = facts.hosts[name].tunnel.tools, facts.hosts[name].package_manager
         packages = missing_packages(has)
+        refusal = facts.machines[name].no_wireguard if name in facts.machines else ""
         if not has.kernel and not has.device:
             yield error(
                 "tunnel.kernel",
                 "its kernel has no WireGuard, and no /dev/net/tun for the program that does the same",
                 fix="`modprobe wireguard`, which Linux has since 5.6; if there is no such module, "
                 "install those of the running kernel",
+                host=name,
+            )
+        elif refusal and not (has.program and has.device):
+            yield error(
+                "tunnel.kernel",
+                f"its kernel has WireGuard, and refuses to use it: {one_line(refusal, 200)}",
+                matters="RHEL does so in FIPS mode, and modprobe.d can forbid the module",
+                fix="`modprobe -v wireguard` on the host says why. If it has to stay so, use the swarm's "
+                'IPsec instead of the tunnel: `network: {options: {encrypted: ""}}` in the inventory',
                 host=name,
             )
         elif packages and not manager:

@@ -10,11 +10,12 @@ from overweave.core.command import query
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Clock, Reader
 
-from . import disks, dns, firewall, kernel, systemd, vxlan_devices
+from . import disks, dns, firewall, firewalld_reload, kernel, systemd, vxlan_devices
 from .disks import Disk
 from .dns import Names
 from .engine import Engine
 from .firewall import Firewall
+from .firewalld_reload import Reload
 from .host import HostFacts
 from .kernel import Kernel
 from .question import ask_all, output_of, success_of
@@ -23,6 +24,7 @@ from .systemd import Service
 from .vxlan_devices import VxlanDevice
 
 DATE = output_of(query("date", "+%s.%N"))
+WIREGUARD = {"wg": "type wireguard"}
 
 
 @frozen
@@ -45,7 +47,8 @@ def parse_clock(date: str, asked: float, answered: float) -> Reading | None:
 
 @frozen
 class Machine:
-    """Facts of one host that only preflight needs. ``clock`` is None if the host's time can't be read."""
+    """Facts of one host that only preflight needs. ``clock`` is None if the host's time can't be read.
+    ``no_wireguard`` says why its kernel refuses a link of WireGuard, "" if it does not, or was not asked."""
 
     kernel: Kernel
     firewall: Firewall
@@ -56,6 +59,8 @@ class Machine:
     routing: Routing = field(default_factory=Routing)
     vxlans: tuple[VxlanDevice, ...] = ()
     lacks_textfile_folder: bool = False
+    reload: Reload = field(default_factory=Reload)
+    no_wireguard: str = ""
 
 
 def root_of(host: HostFacts) -> str:
@@ -64,16 +69,26 @@ def root_of(host: HostFacts) -> str:
 
 
 def gather_machine(
-    reader: Reader, host: HostFacts, *, clock: Clock, flows: Sequence[Flow] = (), textfile: str = ""
+    reader: Reader,
+    host: HostFacts,
+    *,
+    clock: Clock,
+    flows: Sequence[Flow] = (),
+    textfile: str = "",
+    tunnel: bool = False,
 ) -> Machine:
     """Ask a host in one round trip, or two if one of its ``flows`` takes an unexpected route. Raises
-    `ConnectionProblem` if it can't be reached. ``textfile`` is the folder for a monitor's metrics."""
+    `ConnectionProblem` if it can't be reached. ``textfile`` is the folder for a monitor's metrics.
+    ``tunnel``: the fleet wants one."""
     addressed = [i.name for i in host.interfaces.all if i.addresses and not i.is_dockers]
     of_kernel = kernel.question(addressed)
     in_containerd = isinstance(host.engine, Engine) and host.engine.in_containerd
     of_disks = disks.question(root_of(host), in_containerd=in_containerd)
     lookups = RouteLookups(flows)
     folders = [success_of(query("test", "-d", textfile))] if textfile else []
+    # A module that exists may not load, as in RHEL's FIPS mode. Only a trial shows it, and that loads it.
+    untried = tunnel and host.tunnel.tools.kernel and not host.tunnel.running
+    trials = [output_of(kernel.links_query(WIREGUARD))] if untried else []
     asked = clock.monotonic()
     answers = ask_all(
         reader,
@@ -86,6 +101,8 @@ def gather_machine(
         vxlan_devices.question,
         *lookups.questions,
         *folders,
+        firewalld_reload.question,
+        *trials,
     )
     answered = clock.monotonic()
     return Machine(
@@ -98,4 +115,6 @@ def gather_machine(
         routing=lookups.routing(reader, answers),
         vxlans=answers[vxlan_devices.question],
         lacks_textfile_folder=not all(answers[folder] for folder in folders),
+        reload=answers[firewalld_reload.question],
+        no_wireguard="".join(kernel.links_made(answers[one], WIREGUARD).get("wg", "") for one in trials),
     )

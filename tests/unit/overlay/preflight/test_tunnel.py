@@ -15,6 +15,8 @@ from overweave.remote.facts.between.report import Port, Taken
 from overweave.remote.facts.fleet import Survey
 from overweave.remote.facts.tunnel import INTERFACE, Tools, TunnelFacts
 
+from .test_machines import CLEAN
+
 ALL = {("host1", "host2"): "10.0.0.12:51820", ("host2", "host1"): "10.0.0.11:51820"}
 
 
@@ -52,6 +54,17 @@ def found(check, survey=None, *, tools=None, taken=None, wanted=None, manager="a
 )
 def test_a_host_needs_wireguard_or_a_way_to_get_it(tools, seen):
     assert found(tunnel.tools, tools=tools, manager="apt-get" if tools.device else "") == seen
+
+
+@pytest.mark.parametrize("program", [False, True])
+def test_a_module_that_does_not_load_is_refused_unless_a_program_replaces_it(program):
+    site = Site(inventory_of(2, underlay="wireguard"))
+    site.boxes["host1"].tunnel = TunnelFacts(
+        Tools(wg=True, kernel=True, program=program, device=True, nft=True)
+    )
+    facts = replace(site.facts(), machines={"host1": replace(CLEAN, no_wireguard="Unknown device type.")})
+    seen = "its kernel has WireGuard, and refuses to use it: Unknown device type."
+    assert [finding.seen for finding in tunnel.tools(facts)] == ([] if program else [seen])
 
 
 def test_a_package_manager_that_fails_is_quoted():
