@@ -17,7 +17,7 @@ hosts:
     manager: true             # is a swarm manager; default: automatic
   web2:
     address: 10.0.0.12
-    advertise: eth1           # interface or address that faces the other hosts; default: by the route to them
+    advertise: eth1           # interface or address that faces the other hosts; default: chosen and tested
   web3:
     address: 10.0.0.13
     user: admin
@@ -32,7 +32,7 @@ backend: auto                 # auto, swarm, consul or etcd: docs/backends.md
 network:
   name: overweave
   subnet: 10.211.0.0/16       # must not overlap a route or a Docker network of any host
-  mtu: 1500                   # of the UNDERLAY; containers get 50 less. Default: the hosts' smallest
+  mtu: 1500                   # of the UNDERLAY; containers get 50 less. Default: measured
   options: {}                 # driver options, as for `docker network create -o`
 
 underlay:                     # encrypts all traffic between the hosts; short form: `underlay: wireguard`

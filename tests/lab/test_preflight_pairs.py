@@ -220,7 +220,7 @@ def shrink(bed):
 @WITHOUT
 def test_a_path_that_is_too_small(place):
     shrink(place)
-    brief, (found,) = findings(place)
+    brief, (found,) = findings(place, "--mtu", "1500")
     assert brief == [("pairs.mtu", "error", "host2", "")]
     assert "those up to 1400 pass whole" in found["seen"]
     assert "`network: mtu: 1400`" in found["fix"]
@@ -229,7 +229,7 @@ def test_a_path_that_is_too_small(place):
 @pytest.mark.long
 def test_a_path_that_is_small_and_a_network_made_for_it(clean):
     shrink(clean)
-    assert findings(clean, "--mtu", "1400") == ([], [])
+    assert findings(clean, "--mtu", "1400") == findings(clean) == ([], [])
 
 
 @contextlib.contextmanager

@@ -12,7 +12,9 @@ from .protocol import report
 from .sockets import error_name, family_of, payloads, received, udp_sniffer
 
 KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
-ECHO, CONNECT, GOSSIP = "echo", "connect", "gossip"
+ECHO, BULK, CONNECT, GOSSIP = "echo", "bulk", "connect", "gossip"
+BULK_BYTES = 10_000
+"""More than a jumbo frame."""
 MEMBERLIST_PING = b"\0\x82\xa5SeqNo\x01\xa4Node\xa0"
 """It names no node, so an engine or a Consul answers it and logs nothing."""
 UDP_RETRIES, UDP_SECONDS, TCP_SECONDS = (0.2, 0.5), 1.1, 1.6
@@ -90,10 +92,18 @@ class Listeners:
                 self._count("udp", port, datagram[UDP_HEADER:])
 
     def _accept(self, listener: socket.socket, port: int) -> None:
+        bulk = -1
+
         def answer() -> None:
+            nonlocal bulk
             with contextlib.suppress(OSError):
-                if data := connection.recv(READ_BYTES):
-                    if self._count("tcp", port, data):
+                if data := connection.recv(BULK_BYTES):
+                    if bulk >= 0:
+                        bulk += len(data)
+                        if bulk == BULK_BYTES:
+                            connection.send(bytes(BULK_BYTES))
+                    elif self._count("tcp", port, data):
+                        bulk = 0
                         connection.send(data)
                     return
             self._loop.close(connection)
@@ -105,8 +115,9 @@ class Listeners:
 
 
 class Probe:
-    """``mode`` says what counts as an answer: `ECHO` the message itself, `CONNECT` an accepted connection,
-    `GOSSIP` any reply to a ping of memberlist. ``result`` is "" until it is known."""
+    """``mode`` says what counts as an answer: `ECHO` the message itself, `BULK` that and then `BULK_BYTES`
+    in each direction, `CONNECT` an accepted connection, `GOSSIP` any reply to a ping of memberlist.
+    ``result`` is "" until it is known."""
 
     def __init__(self, loop: Loop, protocol: str, target: tuple[str, int], mode: str, message: bytes) -> None:
         self.result = ""
@@ -114,6 +125,7 @@ class Probe:
         self._message = MEMBERLIST_PING if mode == GOSSIP else message
         self._sock: socket.socket | None = None
         self._on_timeout = "silent"
+        self._missing = BULK_BYTES
 
     def start(self, source: str) -> None:
         is_udp = self._protocol == "udp"
@@ -156,13 +168,27 @@ class Probe:
     def _receive(self, sock: socket.socket) -> None:
         try:
             if sock.recv(READ_BYTES) == self._message or self._mode == GOSSIP:
-                return self._finish("ok")
+                return self._send_bulk(sock) if self._mode == BULK else self._finish("ok")
         except BlockingIOError:
             return None
         except OSError as error:
             self._on_timeout = error_name(error)
         # The next datagram may still get its answer. A connection has only one try.
         return self._finish(self._on_timeout) if self._protocol == "tcp" else None
+
+    def _send_bulk(self, sock: socket.socket) -> None:
+        def count() -> None:
+            data = b""
+            with contextlib.suppress(OSError):
+                data = sock.recv(BULK_BYTES)
+            self._missing -= len(data)
+            # A connection that ends says nothing about sizes.
+            if not data or self._missing <= 0:
+                self._finish("ok")
+
+        self._on_timeout = "stalls"
+        self._loop.on_readable(sock, count)
+        sock.send(bytes(BULK_BYTES))
 
     def _finish(self, result: str) -> None:
         if not self.result:

@@ -15,7 +15,7 @@ Output, where PLANE is underlay or vxlan::
     taken PROTOCOL PORT ADDRESS ERRNO PROCESS PID
     failed PLANE WHY
     ready
-    probed PROTOCOL PORT NUMBER ok|silent|mute|ERRNO
+    probed PROTOCOL PORT NUMBER ok|silent|mute|stalls|ERRNO
     pinged PLANE NUMBER SENT MILLISECONDS ERRNO
     done
     received PROTOCOL PORT NUMBER

@@ -9,11 +9,12 @@ from typing import Any
 from invoke.exceptions import Exit
 
 from overweave.cli.report import data, not_asked, text
-from overweave.cli.report.serialise import report
+from overweave.cli.report.serialise import plain, report
 from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Batch
 from overweave.core.not_asked import NotAsked, were_not_asked
 from overweave.overlay import deploy, restarts
+from overweave.overlay.chosen import choices
 from overweave.overlay.doctor.silent import silent
 from overweave.overlay.layers import folded
 from overweave.overlay.proof.choice import TIMEOUT, choose
@@ -78,9 +79,9 @@ def deploy_overlay(
             matrix = proven_with_egress(session, deployed.facts)
         if matrix is None:
             note = "nothing to do: everything is as wanted, and proven since the engines last started"
-            files.show_no_proof(note, report("deployment", changed=False))
+            files.show_no_proof(note, report("deployment", changed=False, chosen=deployed.chosen))
             return
-        conclude_change(run, deployed.plan, matrix)
+        conclude_change(run, deployed.plan, matrix, chosen=plain(deployed.chosen))
         name = session.fleet.network.name
         progress("", f"next: start containers with `docker run --network {name} IMAGE`, on any of the hosts")
 
@@ -93,12 +94,12 @@ def show_deployment(run: Run, batch: Batch, then: Plan | None = None) -> None:
         output_files.write_json(data.preflight(checked), run.options.json)
     plan = deploy.make_deployment(run.session, facts, replace_network=replaces, batch=batch, checked=checked)
     plan = Plan(plan.stages + then.stages) if then else plan
-    run.show(run.text_of(plan), data.plan(plan, findings=checked.findings))
+    run.show(run.text_of(plan), data.plan(plan, findings=checked.findings, chosen=choices(facts)))
 
 
-def conclude_change(run: Run, plan: Plan, matrix: Matrix) -> None:
+def conclude_change(run: Run, plan: Plan, matrix: Matrix, **more: Any) -> None:
     """Show the proof after a plan was applied. Raises `Exit` if it is red."""
-    conclude(matrix, run.files, run.progress, changed=bool(plan), plan=data.plan(plan)["stages"])
+    conclude(matrix, run.files, run.progress, changed=bool(plan), plan=data.plan(plan)["stages"], **more)
 
 
 def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], None]:
@@ -150,11 +151,12 @@ def preflight(c: FleetContext, options: Options = PLANNING) -> None:
     Example: fab preflight -H host1,host2
     """
     with start(c, options, skip_unreachable=True) as run:
-        result, _ = run.gather(deploy.preflight, replace_network=options.replace_network)
+        result, facts = run.gather(deploy.preflight, replace_network=options.replace_network)
         missing = run.session.not_asked or NotAsked()
         unanswered = silent(missing, run.session.fleet.control_plane)
         whole = replace(result, findings=tuple(folded((*unanswered, *result.findings))))
-        show(text.preflight(whole), data.preflight(whole) | not_asked.data(missing), options.json)
+        values = data.preflight(whole) | {"chosen": plain(choices(facts))} | not_asked.data(missing)
+        show(text.preflight(whole), values, options.json)
         if not result.passed:
             raise Exit(code=Refused.exit_code)
 

@@ -91,7 +91,7 @@ class Host:
 
 @frozen
 class Network:
-    """``mtu`` is the underlay's, in bytes; None: the smallest of the hosts' advertise interfaces."""
+    """``mtu`` is the underlay's, in bytes; None: the smallest of the hosts' interfaces and paths."""
 
     name: str = "overweave"
     subnet: IPv4Network = IPv4Network("10.211.0.0/16")

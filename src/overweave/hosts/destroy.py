@@ -12,7 +12,7 @@ from overweave.core.frozen import frozen
 from overweave.core.model import Host
 from overweave.core.not_asked import unanswered
 from overweave.networks.declared.plan import has_declared_networks, removal, without_listed
-from overweave.overlay import monitor, python
+from overweave.overlay import monitor, mtu_probing, python
 from overweave.overlay.addresses import own_addresses
 from overweave.overlay.backend import backend_of
 from overweave.overlay.changes import apply_plan
@@ -93,7 +93,9 @@ def _make_teardown(session: Session, facts: FleetFacts, *, alone: bool) -> Plan:
     refuse(in_use(facts, plan))
     refuse(of_backend.unseen_users(session, facts, plan))
     last = python.remove(facts, facts.fleet.names, plan)
-    first = monitor.remove(facts, python.left_by(facts, facts.fleet.names, plan), "the deployment created it")
+    leaving = python.left_by(facts, facts.fleet.names, plan)
+    last = Plan(mtu_probing.remove(facts, leaving).stages + last.stages)
+    first = monitor.remove(facts, leaving, "the deployment created it")
     return Plan(first.stages + listed.stages + plan.stages + remove_unused(facts, plan).stages + last.stages)
 
 

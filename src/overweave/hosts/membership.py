@@ -14,7 +14,7 @@ from overweave.core.errors import Refused, refuse
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Host
 from overweave.networks.declared.plan import departing, has_declared_networks
-from overweave.overlay import changes, deploy, monitor, python
+from overweave.overlay import changes, deploy, monitor, mtu_probing, python
 from overweave.overlay.backend import backend_of
 from overweave.overlay.converge import converge
 from overweave.overlay.doctor import repair
@@ -79,6 +79,9 @@ def make_leave(
     plan, address = removal.plan_leave(session, live, name, address, disconnect=disconnect)
     out_of_tunnel = tunnel.leave(live.facts, name, address)
     last = python.remove(live.facts, (name,), plan)
+    last = Plan(
+        mtu_probing.remove(live.facts, python.left_by(live.facts, (name,), plan)).stages + last.stages
+    )
     first = monitor.forget(live.facts, name, address).stages + _remove_listed_networks(session, live, name)
     return Plan(first + plan.stages + out_of_tunnel.stages + last.stages), address
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import replace
+from dataclasses import field, replace
 from ipaddress import IPv4Interface, IPv6Interface, ip_address
 from types import MappingProxyType
 
@@ -26,17 +26,23 @@ IPV4, IPV6 = "127.0.0.1", "::1"
 """A family, as an address of it."""
 Hosts = Mapping[str, tuple[Host, Interfaces, str]]
 """By name: the host in the inventory, its interfaces, and the address that ssh connects to."""
+IN_USE, GIVEN, OF_SSH = "the address that its overlay knows", "named by the inventory", "what ssh reaches"
+BESIDE_NODES = "in one subnet with the swarm's nodes"
+SHARED, OF_DEFAULT_ROUTE = "its only one in a subnet of all hosts", "the source of its default route"
+INFERRED = (SHARED, OF_DEFAULT_ROUTE)
+"""The reasons that count where ssh reaches a host at an address that is not its own."""
 
 
 @frozen
 class Advertise:
     """The address that a host advertises. ``setting``: the interface if the inventory names one, else the
-    address."""
+    address. ``why`` it is this address."""
 
     interface: str
     address: str
     mtu: int
     setting: str
+    why: str = field(default="", compare=False)
 
     @property
     def flag(self) -> str:
@@ -47,8 +53,8 @@ class Advertise:
         return f"{self.address}:{ENGINE_PORT}"
 
 
-def _at(interface: Interface, address: str) -> Advertise:
-    return Advertise(interface.name, address, interface.mtu, address)
+def _at(interface: Interface, address: str, why: str) -> Advertise:
+    return Advertise(interface.name, address, interface.mtu, address, why)
 
 
 def choose_addresses(
@@ -65,6 +71,8 @@ def choose_addresses(
     3. an address in one subnet with all nodes of the swarm that the host joins
     4. the address that ssh connects to, if the host owns it and no other host has the same
     5. the only address in a subnet that all hosts share
+    6. the source address of the default route, if no other host has the same; where several subnets are
+       shared, only if it is in one of them
 
     The NAT address that Vagrant gives to every machine (10.0.2.15) is never taken, because all hosts have it.
     From 3 on, only addresses of one family count: that of the swarm's nodes, else `_family_of_new`.
@@ -78,16 +86,16 @@ def choose_addresses(
     choice: Advertise | Refused
     for name, (host, interfaces, reached_at) in hosts.items():
         if own := interfaces.holding(nodes.get(name, "")):
-            choice = _at(own, nodes[name])
+            choice = _at(own, nodes[name], IN_USE)
         elif host.advertise is not None:
             choice = _as_in_inventory(name, host.advertise, interfaces, family, peers)
         elif nodes and name not in nodes and (near := _beside_nodes(interfaces, peers, owners, reached_at)):
             choice = near
         elif owners[reached_at] == 1 and (interface := interfaces.holding(reached_at)):
-            choice = _at(interface, reached_at)
+            choice = _at(interface, reached_at, OF_SSH)
         else:
-            choice = _in_subnet_of_all(name, interfaces, owners, hosts, family)
-            # The others reach this node at its router, so it may share no subnet with them.
+            choice = _inferred(name, interfaces, owners, hosts, family)
+            # The others reach this node at its router, so its own address need not be unique.
             if isinstance(choice, Refused) and name in nodes:
                 choice = _egress(interfaces, family) or choice
         if isinstance(choice, Refused):
@@ -124,7 +132,7 @@ def _beside_nodes(
     """The address that a host has in one subnet with all nodes of a swarm. If there are several, the one that
     ssh connects to. None if that does not decide it."""
     fitting = [
-        _at(interface, str(address.ip))
+        _at(interface, str(address.ip), BESIDE_NODES)
         for address, interface in _usable(interfaces, nodes[0])
         if owners[str(address.ip)] == 1 and all(ip_address(node) in address.network for node in nodes)
     ]
@@ -142,7 +150,7 @@ def _as_in_inventory(
     if is_ipv6(advertise) or (advertise[0].isdigit() and advertise.count(".") == 3):
         advertise = ip(advertise) or advertise
         if interface := interfaces.holding(advertise):
-            return _at(interface, advertise)
+            return _at(interface, advertise, GIVEN)
         own = ", ".join(f"{a.ip} ({i.name})" for i in interfaces.all for a in i.of_family(advertise))
         what = f"advertise address {advertise} is not one of this host's"
         return Refused(what, host=name, hint=f"its own are: {own or 'none'}")
@@ -157,10 +165,10 @@ def _as_in_inventory(
     if family == IPV6:
         # An interface often has addresses of several prefixes.
         candidates.sort(key=lambda a: not any(ip_address(node) in a.network for node in nodes))
-    return Advertise(advertise, str(candidates[0].ip), interface.mtu, advertise)
+    return Advertise(advertise, str(candidates[0].ip), interface.mtu, advertise, GIVEN)
 
 
-def _in_subnet_of_all(
+def _inferred(
     name: str, interfaces: Interfaces, owners: Counter[str], hosts: Hosts, family: str
 ) -> Advertise | Refused:
     if family == IPV6 and not _usable(interfaces, family):
@@ -171,13 +179,24 @@ def _in_subnet_of_all(
         )
     others = [_usable(other, family) for key, (_, other, _) in hosts.items() if key != name]
     fitting = [
-        _at(interface, str(address.ip))
+        _at(interface, str(address.ip), SHARED)
         for address, interface in _usable(interfaces, family)
         if owners[str(address.ip)] == 1
         and all(any(a.ip in address.network for a, _ in its) for its in others)
     ]
     if len(fitting) == 1:
         return fitting[0]
+    default = _egress(interfaces, family)
+    if default and owners[default.address] == 1 and (not fitting or default in fitting):
+        return default
+    if default and not fitting:
+        twins = [key for key, (_, its, _) in hosts.items() if key != name and its.holding(default.address)]
+        return Refused(
+            f"the other hosts can't reach it at {default.address}, which {twins[0]} has, too",
+            host=name,
+            hint="`fab deploy-overlay --encrypt` connects hosts behind different routers; or name an address "
+            "that the others reach with `advertise:` in the inventory",
+        )
     candidates = (
         ", ".join(f"{a.address} ({a.interface})" for a in fitting) or "none is in a subnet of all hosts"
     )
@@ -277,12 +296,17 @@ def _without_tunnel(interfaces: Interfaces) -> Interfaces:
 
 
 def _egress(interfaces: Interfaces, family: str = IPV4) -> Advertise | None:
-    """The address of the interface with the default route."""
+    """The source address of the default route, as the kernel chooses it. For IPv6, the first address of
+    that route's interface."""
     default = next((route for route in interfaces.routes if not route.destination.prefixlen), None)
     interface = interfaces.named(default.interface) if default else None
-    if interface is None or not interface.of_family(family):
+    if default is None or interface is None or interface.is_dockers or not interface.of_family(family):
         return None
-    return _at(interface, str(interface.of_family(family)[0].ip))
+    source = min(
+        interface.of_family(family),
+        key=lambda a: (str(a.ip) != default.source, not (default.router and default.router in a.network)),
+    )
+    return _at(interface, str(source.ip), OF_DEFAULT_ROUTE)
 
 
 def vxlan_port(facts: FleetFacts) -> int:

@@ -23,6 +23,7 @@ from overweave.remote.steps.packages import hosts_getting_docker
 from . import image_sources, install_docker
 from . import plan as overlay_plan
 from .backend import backend_of
+from .chosen import Chosen, choices
 from .converge import converge
 from .gather import gather_facts
 from .gather_details import gather_details
@@ -36,12 +37,14 @@ from .tunnel.connections import relays_of
 @frozen
 class Deployment:
     """``plan`` is the first one with all engines, after the one that installs any. It is empty if nothing had
-    to change. ``matrix`` is None if an earlier proof of this very state still holds."""
+    to change. ``matrix`` is None if an earlier proof of this very state still holds. ``chosen`` is what
+    preflight took for the underlay."""
 
     plan: Plan
     done: Done
     matrix: Matrix | None
     facts: FleetFacts
+    chosen: Chosen
 
 
 def deploy(
@@ -69,7 +72,7 @@ def deploy(
         return _after_installing_docker(session, plan, rest)
     surveyed, done = facts, Done()
     if not plan and is_proven(session, facts):
-        return Deployment(plan, done, None, facts)
+        return Deployment(plan, done, None, facts, choices(surveyed))
     # Imported late: a run with nothing to do would wait for sixty modules.
     from .changes import apply_plan, bring_back_anchors, proven_with_egress
 
@@ -91,7 +94,7 @@ def deploy(
         return make(replace(facts, survey=surveyed.survey, bottleneck=surveyed.bottleneck))
 
     converge(plan, carry_out, plan_again)
-    return Deployment(plan, done, proven_with_egress(session, facts), facts)
+    return Deployment(plan, done, proven_with_egress(session, facts), facts, choices(surveyed))
 
 
 def _after_installing_docker(

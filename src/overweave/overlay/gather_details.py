@@ -17,9 +17,12 @@ from overweave.remote.facts.fleet import FleetFacts
 
 from .addresses import Advertise, addresses, vxlan_port
 from .backend import backend_of
+from .chosen import explanations
 from .flows import flows, in_vpn
 from .install_docker import gather_offers
 from .monitor import wanted_monitor
+from .network import kept_overlay
+from .path_mtu import bottleneck
 from .session import Session
 from .tunnel.connections import connected, is_stale
 from .tunnel.move import unrouted
@@ -42,6 +45,8 @@ def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
             session.progress("", "nothing arrives through the VPN: measuring again, after its next handshake")
             session.clock.pause(HANDSHAKE_SECONDS)
             facts = _with_paths(session, facts)
+    for line in explanations(facts):
+        session.progress("", line)
     return replace(facts, docker_offers=offers())
 
 
@@ -54,14 +59,18 @@ def _vpn_is_silent(facts: FleetFacts) -> bool:
 
 
 def _with_paths(session: Session, facts: FleetFacts) -> FleetFacts:
-    _, refused = addresses(facts)
+    advertise, refused = addresses(facts)
     if refused:
         return facts
     if session.fleet.tunnel and (unrouted(facts) or is_stale(facts) or not connected(facts)):
         return gather_before_tunnel(session, facts)
-    return replace(
-        with_bottleneck(session, facts), pairs=measure_paths(session, facts, mtu=wanted_mtu(facts))
-    )
+    if session.fleet.tunnel or session.fleet.network.mtu or kept_overlay(facts):
+        facts = with_bottleneck(session, facts)
+        return replace(facts, pairs=measure_paths(session, facts, mtu=wanted_mtu(facts)))
+    pairs = measure_paths(session, facts, mtu=min(own.mtu for own in advertise.values()))
+    if narrowest := bottleneck(session, facts, pairs):
+        pairs = measure_paths(session, facts, mtu=narrowest.mtu)
+    return replace(facts, pairs=pairs, bottleneck=narrowest)
 
 
 def gather_machines(session: Session, facts: FleetFacts) -> dict[str, machine.Machine]:
@@ -97,6 +106,7 @@ def measure_paths(session: Session, facts: FleetFacts, *, mtu: int) -> PairFacts
             clock=session.clock,
             cancel=session.cancel,
             routers={name: (address, 0) for name, address in backend.routers(facts, control=control).items()},
+            segments=not facts.fleet.tunnel and any(a.mtu > mtu for a in own.values()),
         )
 
     backend = backend_of(facts.fleet)

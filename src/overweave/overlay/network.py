@@ -36,7 +36,7 @@ LEFT_OVER = "a proof that was broken off left it"
 def network_spec(facts: FleetFacts) -> dict[str, object]:
     """The body of ``POST /networks/create``."""
     fleet = facts.fleet
-    options = overlay_options(facts, fleet.network.mtu, fleet.network.options)
+    options = with_mtu_option(mtu_option(facts, new_mtu(facts)), fleet.network.options)
     spec: dict[str, object] = {
         "Name": fleet.network.name,
         "Driver": "overlay",
@@ -71,9 +71,26 @@ def _spec_of_pool(pool: Pool) -> dict[str, Any]:
     return {"Subnet": pool.subnet, **{key: value for key, value in settings.items() if value}}
 
 
-def overlay_options(facts: FleetFacts, mtu: int | None, options: Mapping[str, str]) -> dict[str, str]:
-    """The options of an overlay, with `mtu_option` among them unless that is the engines' default."""
-    size = mtu_option(facts, mtu)
+def new_mtu(facts: FleetFacts) -> int | None:
+    """The underlay's MTU for the fleet's overlay if that is created now: as it was given, or as it was
+    measured. None if the advertised interfaces decide, as a tunnel's does, which has measured for itself."""
+    fleet, path = facts.fleet, facts.bottleneck
+    is_inside = fleet.tunnel and not fleet.tunnel.keeping
+    return fleet.network.mtu or (path.mtu if path and not is_inside else None)
+
+
+def further_mtu_option(facts: FleetFacts, name: str) -> int:
+    """The MTU option of another overlay for which none is given: that of the fleet's own, which fits the
+    paths. One that exists with the MTU of the interfaces keeps it."""
+    widest, first = mtu_option(facts, None), existing_overlay(facts)
+    own = existing_overlay(facts, name)
+    if first is None or (own and own.options.get(MTU_OPTION, "1500") == str(widest)):
+        return widest
+    return min(widest, underlay_mtu(first))
+
+
+def with_mtu_option(size: int, options: Mapping[str, str]) -> dict[str, str]:
+    """The options of an overlay, with the MTU option among them unless it is the engines' default."""
     return {MTU_OPTION: str(size), **options} if size != 1500 else dict(options)
 
 
@@ -97,10 +114,16 @@ def payload_mtu(fleet: Fleet, mtu: int) -> int:
     return mtu - WIREGUARD_OVERHEAD if fleet.tunnel and not fleet.tunnel.keeping else mtu
 
 
-def existing_overlay(facts: FleetFacts) -> NetworkFact | None:
-    """The fleet's overlay network, as the first engine that has it lists it."""
-    networks = (host.network(facts.fleet.network.name) for host in facts.hosts.values())
+def existing_overlay(facts: FleetFacts, name: str = "") -> NetworkFact | None:
+    """The fleet's overlay network, or the one with this name, as the first engine that has it lists it."""
+    networks = (host.network(name or facts.fleet.network.name) for host in facts.hosts.values())
     return next((network for network in networks if network and network.driver == "overlay"), None)
+
+
+def kept_overlay(facts: FleetFacts) -> NetworkFact | None:
+    """The fleet's overlay network, unless a deployment would have to create it."""
+    network = existing_overlay(facts)
+    return network if network and not network_differences(facts, network) else None
 
 
 def container_mtu(network: NetworkFact) -> int:
@@ -130,7 +153,7 @@ def network_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
     wanted = str(fleet.network.subnet)
     if network.subnets != (wanted,):
         differences.append(f"subnet {', '.join(network.subnets) or 'none'}, wanted {wanted}")
-    spec = overlay_options(facts, fleet.network.mtu, fleet.network.options)
+    spec = with_mtu_option(mtu_option(facts, fleet.network.mtu), fleet.network.options)
     default: dict[str, str | None] = {MTU_OPTION: "1500"}
     # If nobody has asked for a size, a smaller one than possible works too.
     if fleet.network.mtu is None and MTU_OPTION not in fleet.network.options:

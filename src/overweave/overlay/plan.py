@@ -25,7 +25,7 @@ from overweave.remote.steps import (
 )
 from overweave.remote.steps.monitor import RunMonitor, StartMonitor
 
-from . import gateway_bridge, monitor, python
+from . import gateway_bridge, monitor, mtu_probing, python
 from .backend import backend_of
 from .network import LEFT_OVER
 from .tunnel import move
@@ -53,7 +53,7 @@ def plan_deployment(
     overlay = backend_of(facts.fleet).plan_deploy(facts, batch)
     plan = _around(overlay, facts, batch)
     refuse(refusals_about(plan, about) if about else ())
-    first = python.install(facts, about or facts.fleet.names)
+    first = Plan(python.install(facts, about or facts.fleet.names).stages + mtu_probing.install(facts).stages)
     return _guard(Plan(first.stages + gateway_bridge.make_bridge_first(plan, facts).stages), facts)
 
 

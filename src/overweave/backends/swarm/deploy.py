@@ -17,7 +17,7 @@ from overweave.overlay import address_unit, boot_unit
 from overweave.overlay.addresses import Advertise
 from overweave.overlay.free_subnets import swarm_pool
 from overweave.overlay.images import provide_images
-from overweave.overlay.network import mtu_option, remove_left_over_probes
+from overweave.overlay.network import mtu_option, new_mtu, remove_left_over_probes
 from overweave.overlay.phases import make_plan_of
 from overweave.overlay.planner import (
     Planner,
@@ -183,12 +183,14 @@ def begin_swarm(planner: SwarmPlanner) -> Stage:
 
 
 def _resize_ingress(planner: SwarmPlanner, first: str) -> list[Step]:
-    """In a tunnel or over IPv6, full packets of the engines' own size don't fit."""
+    """In a tunnel, over IPv6 or on a narrow underlay, full packets of the engines' own size don't fit."""
     engine, over_ipv6 = planner.facts.engines[first], is_ipv6(planner.advertise[first].address)
-    if not (planner.fleet.tunnel or over_ipv6) or version(engine.version) < FIRST_WITH_INGRESS:
+    size = mtu_option(planner.facts, new_mtu(planner.facts))
+    if not (planner.fleet.tunnel or over_ipv6 or size < 1500) or version(engine.version) < FIRST_WITH_INGRESS:
         return []
-    why = "the header of IPv6 needs room" if over_ipv6 else "its packets have to fit into the tunnel"
-    return [ResizeIngress(first, why, mtu_option(planner.facts, None))]
+    below = "tunnel" if planner.fleet.tunnel else "underlay"
+    why = "the header of IPv6 needs room" if over_ipv6 else f"its packets have to fit into the {below}"
+    return [ResizeIngress(first, why, size)]
 
 
 def remove_lost_nodes(planner: SwarmPlanner) -> Stage:

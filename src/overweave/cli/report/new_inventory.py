@@ -86,7 +86,7 @@ def _host_section(
     for key, value in access_values(host.access).items():
         if key not in common:
             yield f"    {key}: {_yaml_value(value)}"
-    yield from _advertise(host, advertise, facts.hosts[host.name].reached_at)
+    yield from _advertise(host, advertise)
     roles, in_swarm = resolved.host(host.name), bool(resolved.managers)
     yield from _mark("store", host.store, roles.store and not in_swarm, "a server of the cluster store")
     yield from _mark("manager", host.manager, roles.manager and in_swarm, "a manager of the swarm")
@@ -114,14 +114,14 @@ def _engine(ability: Ability, facts: FleetFacts) -> str:
     return one_line(", ".join(parts), 300)
 
 
-def _advertise(host: Host, chosen: Advertise | Refused | None, reached_at: str) -> Iterator[str]:
+def _advertise(host: Host, chosen: Advertise | Refused | None) -> Iterator[str]:
     what = "what faces the other hosts"
     if host.advertise is not None:
         yield _noted(f"    advertise: {_yaml_value(host.advertise)}", f"{what}, as it was given")
     elif isinstance(chosen, Advertise):
-        why = "what ssh reaches" if chosen.address == reached_at else "its only one in a subnet of all hosts"
         yield _noted(
-            f"    # advertise: {chosen.address}", f"{what}: {chosen.interface}, MTU {chosen.mtu}; {why}"
+            f"    # advertise: {chosen.address}",
+            f"{what}: {chosen.interface}, MTU {chosen.mtu}; {chosen.why}",
         )
     elif chosen is not None:
         yield _noted("    # advertise: eth1", f"TO BE DECIDED: {chosen.message}: {chosen.hint}")
@@ -150,7 +150,10 @@ def _network_section(network: Network, chosen: Mapping[str, Advertise]) -> Itera
     if network.mtu is not None:
         yield _noted(f"  mtu: {network.mtu}", remark)
     elif smallest is not None:
-        yield _noted(f"  # mtu: {smallest.mtu}", f"{remark}. The smallest of the advertise interfaces")
+        yield _noted(
+            f"  # mtu: {smallest.mtu}",
+            f"{remark}. The smallest of the advertise interfaces",
+        )
     if network.options:
         yield _noted(f"  options: {_yaml_value(dict(network.options))}", "of the overlay driver")
 

@@ -11,7 +11,7 @@ from overweave.core.model import ENCRYPTED, MTU_OPTION, VNIS_OPTION, Fleet
 from overweave.core.printable import visible
 from overweave.inventory.yaml_text import typed_text
 from overweave.overlay.backend import backend_of
-from overweave.overlay.network import overlay_options
+from overweave.overlay.network import further_mtu_option, mtu_option, with_mtu_option
 from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 
@@ -69,7 +69,8 @@ def _config(subnet: Subnet, host: str) -> dict[str, Any]:
 def _options(network: WantedNetwork, host: str, facts: FleetFacts) -> dict[str, str]:
     options = dict(network.options)
     if network.everywhere:
-        options = overlay_options(facts, network.mtu, options)
+        size = mtu_option(facts, network.mtu) if network.mtu else further_mtu_option(facts, network.name)
+        options = with_mtu_option(size, options)
         return options | {ENCRYPTED: ""} if network.encrypted else options
     if network.mtu:
         options[MTU_OPTION] = str(network.mtu)

@@ -84,7 +84,7 @@ def echoes(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def loss(facts: FleetFacts) -> Iterator[Finding]:
-    usable = _usable(facts)
+    usable = _usable(facts.pairs)
     lossy = [d for d, t in usable.items() if t.lost >= LOST_AT_LEAST and t.loss >= LOST_SHARE]
     for group in groups(lossy, usable):
         worst = max((usable[d] for d in group.directions), key=lambda travel: travel.loss)
@@ -101,7 +101,7 @@ def loss(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def round_trips(facts: FleetFacts) -> Iterator[Finding]:
-    trips = {d: t.milliseconds or 0 for d, t in _usable(facts).items()}
+    trips = {d: t.milliseconds or 0 for d, t in _usable(facts.pairs).items()}
     slow = sorted((d for d in trips if trips[d] > SLOW_MILLISECONDS), key=lambda d: -trips[d])
     if not slow:
         return
@@ -115,10 +115,10 @@ def round_trips(facts: FleetFacts) -> Iterator[Finding]:
     )
 
 
-def _usable(facts: FleetFacts) -> dict[Direction, Pings]:
+def _usable(pairs: PairFacts | None) -> dict[Direction, Pings]:
     """The echoes that measure the network and not a firewall, which may let only a few of them pass."""
     usable = {}
-    for direction, path in facts.pairs.paths.items() if facts.pairs else ():
+    for direction, path in pairs.paths.items() if pairs else ():
         if arrived := _arrived(path):
             usable[direction] = arrived[-1 if _is_rate_limited(path) else 0]
     return usable
@@ -133,26 +133,29 @@ def _is_rate_limited(path: Path) -> bool:
     return len(arrived) == 2 and arrived[0].loss - arrived[1].loss > LIMITED
 
 
-def sizes(facts: FleetFacts) -> Iterator[Finding]:
-    """Whether packets of the network's size arrive whole."""
-    pairs = facts.pairs
-    if pairs is None:
-        return
-    narrow: dict[Direction, int] = {}
-    dead = False
-    for direction, travel in _usable(facts).items():
+def path_mtus(pairs: PairFacts) -> dict[Direction, int]:
+    """Bytes of the largest packet that arrived whole, for the directions in which that says something."""
+    mtus = {}
+    for direction, travel in _usable(pairs).items():
         path = pairs.paths[direction]
-        inside = path.vxlan.largest + path.overhead if path.vxlan and path.vxlan.arrived else None
         # A firewall that limits echoes may let no large one pass.
         whole = path.underlay if path.underlay is travel or not _is_rate_limited(path) else None
         outside = whole.largest if whole and whole.arrived else None
-        mtu = min(size for size in (inside, outside) if size is not None)
-        if mtu < pairs.mtu and travel.loss < TOO_LOSSY:
-            # The engine's frames may be fragmented on the path, and so may those of this measurement.
-            dead = dead or inside is None or inside < pairs.mtu
-            narrow[direction] = mtu
-    if narrow:
-        yield _too_big(pairs, narrow, dead)
+        if travel.loss < TOO_LOSSY:
+            mtus[direction] = min(size for size in (_in_vxlan(path), outside) if size is not None)
+    return mtus
+
+
+def _in_vxlan(path: Path) -> int | None:
+    return path.vxlan.largest + path.overhead if path.vxlan and path.vxlan.arrived else None
+
+
+def sizes(facts: FleetFacts) -> Iterator[Finding]:
+    """Whether packets of the network's size arrive whole."""
+    pairs = facts.pairs
+    if pairs and (narrow := {d: mtu for d, mtu in path_mtus(pairs).items() if mtu < pairs.mtu}):
+        # The engine's frames may be fragmented on the path, and so may those of this measurement.
+        yield _too_big(pairs, narrow, any((_in_vxlan(pairs.paths[d]) or 0) < pairs.mtu for d in narrow))
 
 
 def _too_big(pairs: PairFacts, narrow: Mapping[Direction, int], dead: bool) -> Finding:

@@ -8,6 +8,7 @@ from functools import cache
 
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.model import Fleet
+from overweave.overlay.addresses import INFERRED, addresses
 from overweave.overlay.flows import in_vpn
 from overweave.remote.agent import NO_PYTHON
 from overweave.remote.facts.between.paths import PairFacts, Path
@@ -154,12 +155,24 @@ def _no_path(facts: FleetFacts, pairs: PairFacts, group: Group, frames: Port) ->
     other_address = "set `advertise:` in the inventory to an address that they reach"
     reach = f"see that the VPN of {vpn} is up on both hosts" if vpn else other_address
     bypass = _pings_bypass_tunnel(facts.fleet, group.directions[0])
+    seen = f"nothing arrives, no VXLAN, no gossip{'' if bypass else ', no echo'}"
+    ports = f"{frames}, TCP and UDP 7946"
+    fix = f"do the other hosts reach {targets}? If not, {reach}. If so, let firewalls pass {ports}"
+    own = addresses(facts)[0]
+    if not vpn and any(
+        own[name].why in INFERRED for pair in group.directions for name in pair if name in own
+    ):
+        seen = f"the hosts don't reach each other at their own addresses ({targets}): {seen}"
+        fix = (
+            "if they are in different networks, `fab deploy-overlay --encrypt` connects them at the "
+            f"addresses that ssh reaches. If they are in one, let its security group pass {ports} between "
+            f"them, or {other_address}"
+        )
     return error(
         "pairs.path",
-        _where(group, f"nothing arrives, no VXLAN, no gossip{'' if bypass else ', no echo'}"),
+        _where(group, seen),
         matters="all other hosts have to reach the address that a host advertises (moby#17248, moby#27647)",
-        fix=f"do the other hosts reach {targets}? If not, {reach}. If so, let firewalls pass {frames}, "
-        "TCP and UDP 7946",
+        fix=fix,
         host=group.host,
         peer=group.peer,
     ).about(group.peers)

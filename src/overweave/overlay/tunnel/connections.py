@@ -156,13 +156,7 @@ def _is_outdated(facts: FleetFacts, entry: Entry, peer: str) -> bool:
     if other.interfaces.holding(at):
         return port != str(wanted)
     settings = other.tunnel.settings
-    return bool(given) or settings is None or settings.port != wanted or _is_on_link(other, at)
-
-
-def _is_on_link(host: HostFacts, address: str) -> bool:
-    """Whether an address is in a subnet of the host, as the outer address of its router is not."""
-    subnets = (a.network for i in host.interfaces.all if not i.is_dockers for a in i.addresses)
-    return bool(ipv4(address)) and any(IPv4Address(address) in subnet for subnet in subnets)
+    return bool(given) or settings is None or settings.port != wanted or other.interfaces.is_on_link(at)
 
 
 def keeping_known(
@@ -253,7 +247,7 @@ def has_moved(host: HostFacts, recorded: str, seen: str) -> bool:
     """A host may answer from another one of its addresses, and a name is looked up again."""
     old = ipv4(recorded.rpartition(":")[0])
     # A router may forward one of its addresses, and send from another.
-    forwarded = old == host.reached_at and not _is_on_link(host, old)
+    forwarded = old == host.reached_at and not host.interfaces.is_on_link(old)
     return bool(old) and old != seen.rpartition(":")[0] and not (forwarded or host.interfaces.holding(old))
 
 

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from overweave.overlay.addresses import addresses, underlay_addresses
 from overweave.overlay.network import existing_overlay, underlay_mtu
+from overweave.overlay.path_mtu import ETHERNET, assumed
 from overweave.overlay.session import Session
 from overweave.remote.facts.between.path_mtu import find_bottleneck
 from overweave.remote.facts.fleet import FleetFacts
@@ -39,4 +40,10 @@ def with_bottleneck(session: Session, facts: FleetFacts) -> FleetFacts:
     found = find_bottleneck(
         session.hosts, endpoints, port=tunnel.port, size=size, clock=session.clock, cancel=session.cancel
     )
+    if (
+        facts.survey
+        and not (found and found.mtu <= ETHERNET)
+        and not any(host.tunnel.settings for host in facts.hosts.values())
+    ):
+        found = assumed(facts, facts.survey.unmeasured) or found
     return replace(facts, bottleneck=found)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from ipaddress import IPv4Address
 
@@ -43,10 +43,7 @@ def gather_before_tunnel(session: Session, facts: FleetFacts) -> FleetFacts:
             behind = _measure(session, facts, routers=routers)
             reached = _reached(facts, behind, {name: endpoints[name] for name in routers}) | reached
     unmeasured = {name: end.lost for name, end in own.ends.items() if end.lost}
-    # For a host that was not measured, the inventory's endpoint is a better guess than its own address.
-    for a, b in reached:
-        if (a in unmeasured or b in unmeasured) and facts.fleet.host(b).endpoint:
-            reached[a, b] = facts.fleet.host(b).endpoint
+    reached |= guesses(facts, reached, unmeasured)
     given = {host.endpoint.rpartition(":")[0] for host in facts.fleet.hosts}
     survey = Survey(
         keeping_known(facts, reached, unmeasured),
@@ -59,6 +56,27 @@ def gather_before_tunnel(session: Session, facts: FleetFacts) -> FleetFacts:
         },
     )
     return with_bottleneck(session, replace(facts, survey=survey, pairs=replace(own, paths={})))
+
+
+def guesses(facts: FleetFacts, reached: Mapping[Pair, str], unmeasured: Collection[str]) -> dict[Pair, str]:
+    """Endpoints for the pairs with a host that was not measured. "": the other host has to call."""
+    own = {name: advertise.address for name, advertise in underlay_addresses(facts)[0].items()}
+    measured = {b: at for (a, b), at in reached.items() if a not in unmeasured and b not in unmeasured}
+
+    def is_hidden(name: str) -> bool:
+        at = ipv4(facts.hosts[name].reached_at)
+        return facts.hosts[name].is_behind(at) and not facts.fleet.host(name).endpoint
+
+    def guess(a: str, b: str) -> str:
+        interfaces = facts.hosts[a].interfaces
+        if not is_hidden(b) or (interfaces.is_on_link(own[b]) and not interfaces.holding(own[b])):
+            return endpoint(facts.fleet, b, own[b])
+        # Its router may forward nothing, but lets its own calls out.
+        if not is_hidden(a):
+            return ""
+        return measured.get(b) or endpoint(facts.fleet, b, facts.hosts[b].reached_at)
+
+    return {(a, b): guess(a, b) for a in own for b in own if a != b and (a in unmeasured or b in unmeasured)}
 
 
 def _measure(
@@ -87,8 +105,8 @@ def _port(facts: FleetFacts) -> Port:
 
 
 def _reached(facts: FleetFacts, measured: PairFacts, at: Mapping[str, str]) -> dict[Pair, str]:
-    """The endpoint at which one host reached another. Hosts that did not take part are taken to be where
-    they say, because nobody knows better."""
+    """The endpoint at which one host reached another. Pairs with a host that did not take part count as
+    reached: see `guesses`."""
     lost = {name for name, end in measured.ends.items() if end.lost}
     pairs = ((a, b) for a in measured.ends for b in at if a != b)
     port = _port(facts)

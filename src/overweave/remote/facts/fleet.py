@@ -74,8 +74,8 @@ class FleetFacts:
       the store is to run as a service.
     - ``survey`` says how the hosts reach each other. It is filled for preflight while they have no tunnel and
       are to get one; ``pairs`` has no paths then.
-    - ``bottleneck``, only for preflight, is the narrowest path below the tunnel, if it passes less
-      than the hosts' interfaces and the tunnel would send.
+    - ``bottleneck``, only for preflight, is the narrowest path below the tunnel or a new overlay, if it
+      passes less than the hosts' interfaces and the tunnel would send.
     - ``swarm`` is the swarm as one of its managers sees it, None if none of the hosts is a manager.
     - ``docker_offers``, only for preflight, has the hosts that are to get Docker.
     """

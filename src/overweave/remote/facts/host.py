@@ -35,6 +35,7 @@ from . import (
     interfaces,
     known,
     monitor,
+    mtu_probing,
     peers,
     python,
     routing,
@@ -76,6 +77,7 @@ QUESTIONS: dict[str, Question[Any]] = {
     "store_config": output_of(query_script(_FIRST_FILE, consul.CONFIG, etcd.CONFIG)),
     "boot": boot_unit.question,
     "address_unit": address_unit.question,
+    "mtu_probing": mtu_probing.question,
     "credentials": credentials.question,
     "backup": backup_timer.question,
     "service": store_service.question,
@@ -99,6 +101,7 @@ class HostFacts:
     - ``store_config`` is the text of the store's configuration file, "" without one.
     - ``moving``: the host is moving from a cluster store to a swarm.
     - ``rejoining``: it has begun to leave its swarm and to join it with another address.
+    - ``mtu_probing``: it has the unit that turns on TCP MTU probing.
     - ``node_certificate`` is the engine's certificate in its swarm, None without one.
     - ``policy_routes`` lead to subnets, and are in other tables than the main one, as those of VPNs.
     - ``package_manager`` is its program, such as ``dnf``; "" if we know none.
@@ -128,6 +131,7 @@ class HostFacts:
     policy_routes: tuple[Route, ...] = ()
     python: Python = field(default_factory=Python)
     monitor: MonitorFacts = field(default_factory=MonitorFacts)
+    mtu_probing: bool = False
     package_manager: str = ""
 
     @cached_property

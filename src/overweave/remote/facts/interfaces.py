@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import field, replace
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 from typing import Any
 
@@ -41,12 +41,13 @@ class Interface:
 @frozen
 class Route:
     """``gateway``: packets go through a router, so the destination is not on this link. ``router`` is the
-    router's address, if the host says it."""
+    router's address, and ``source`` the host's own for this route, if the host says them."""
 
     destination: IPv4Network
     interface: str
     gateway: bool = False
     router: IPv4Address | None = None
+    source: str = field(default="", compare=False)
 
 
 @frozen
@@ -60,6 +61,11 @@ class Interfaces:
     def holding(self, address: str) -> Interface | None:
         """The interface that has an address, or None if the host does not own it."""
         return next((i for i in self.all if any(str(a.ip) == address for a in i.of_family(address))), None)
+
+    def is_on_link(self, address: str) -> bool:
+        """Whether an IPv4 address is in a subnet of the host, as the outer address of its router is not."""
+        subnets = (a.network for i in self.all if not i.is_dockers for a in i.addresses)
+        return bool(ipv4(address)) and any(IPv4Address(address) in subnet for subnet in subnets)
 
 
 @asks(
@@ -110,4 +116,5 @@ def _route(raw: Mapping[str, Any]) -> Route:
         text(hop.get("dev", "")),
         bool(router or hop.get("via")),
         IPv4Address(router) if router else None,
+        ipv4(text_at(raw, "prefsrc")),
     )

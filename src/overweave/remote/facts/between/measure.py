@@ -12,7 +12,7 @@ import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MappingProxyType
 
-from overweave.agent.pair_ports import CONNECT, ECHO, GOSSIP
+from overweave.agent.pair_ports import BULK, CONNECT, ECHO, GOSSIP
 from overweave.agent.pairs import BYE, DONE, READY
 from overweave.core.errors import OverweaveError
 from overweave.core.ip import is_ipv6, vxlan_overhead
@@ -45,13 +45,15 @@ def measure(
     clock: Clock,
     cancel: Cancel,
     routers: Mapping[str, tuple[str, int]] = MappingProxyType({}),
+    segments: bool = False,
 ) -> PairFacts:
     """Measure all directed pairs of hosts. ``addresses`` has the address that each host advertises. Packets
     have up to ``mtu`` bytes, and VXLAN frames go to the UDP port ``vxlan``. A host that can't take part is no
     error: the result says why.
 
     ``routers``: where the others find hosts that are behind a router, as an address and the port that
-    is forwarded, 0 for all.
+    is forwarded, 0 for all. ``segments``: also try whether TCP passes segments as large as the hosts make
+    them.
     """
     token, vni = secrets.token_hex(8), LOWEST_VNI + secrets.randbelow(HIGHEST_VNI - LOWEST_VNI)
     numbers = {name: number for number, name in enumerate(addresses)}
@@ -98,7 +100,9 @@ def measure(
                 f"probe {port} {numbers[other]} {mode}"
                 for other in present
                 if are_peers(name, other)
-                for port, mode in _probes(agents[other].report, addresses[other], listens.get(other, ()))
+                for port, mode in _probes(
+                    agents[other].report, addresses[other], listens.get(other, ()), segments
+                )
             )
         stage(present, DONE, lambda name: agents[name].tell(["go"]), width_among(len(present)))
         # No program may end before all are done, because each one answers the others.
@@ -115,7 +119,9 @@ def _why_lost(agent: Program[Report]) -> str:
     return "the program on it ended early" if agent.ended else "the program on it did not answer in time"
 
 
-def _probes(target: Report, address: str, listens: tuple[Listen, ...]) -> Iterator[tuple[str, str]]:
+def _probes(
+    target: Report, address: str, listens: tuple[Listen, ...], segments: bool
+) -> Iterator[tuple[str, str]]:
     """The ports of a host to probe, and the kind of answer that each gives."""
     for want in listens:
         port = f"{want.port.protocol} {want.port.number}"
@@ -123,7 +129,7 @@ def _probes(target: Report, address: str, listens: tuple[Listen, ...]) -> Iterat
         if want.address or not want.reached:
             continue
         if (want.port, address) in target.listening:
-            yield port, ECHO
+            yield port, BULK if segments and want.port.protocol == "tcp" else ECHO
         elif owner and owner.process in want.owners:
             if want.port.protocol == "tcp":
                 yield port, CONNECT

@@ -1,4 +1,4 @@
-"""Finds the smallest path MTU between the endpoints of the tunnel (agent/path_mtu.py)."""
+"""Finds the smallest path MTU between hosts, by UDP (agent/path_mtu.py)."""
 
 from __future__ import annotations
 
@@ -26,11 +26,12 @@ START_SECONDS, ARRIVAL_SECONDS, LIFE_SECONDS = 10.0, 1.0, 120
 
 @frozen
 class Bottleneck:
-    """The path from ``source`` to ``target`` has the smallest MTU."""
+    """The path from ``source`` to ``target`` has the smallest MTU. It is only assumed unless ``measured``."""
 
     mtu: int
     source: str
     target: str
+    measured: bool = True
 
 
 def find_bottleneck(

@@ -61,12 +61,14 @@ class Pings:
 class Path:
     """One direction between two hosts. ``ports`` says for each port that was probed: ok, silent (no answer),
     mute (a connection without an answer) or the errno. ``underlay`` and ``vxlan`` are None if they were
-    not measured. ``overhead``: the bytes that VXLAN adds to a packet on this path."""
+    not measured. ``overhead``: the bytes that VXLAN adds to a packet on this path. ``stalls``: a
+    connection passed a few bytes, but no large segments, in this direction or back."""
 
     ports: Mapping[Port, str] = field(default_factory=dict)
     underlay: Pings | None = None
     vxlan: Pings | None = None
     overhead: int = VXLAN_OVERHEAD
+    stalls: bool = False
 
     def passes(self, port: Port, vxlan: Port) -> bool | None:
         """None if that was not measured."""
@@ -133,7 +135,7 @@ def assemble(
 def _path(sender: Report, receiver: Report, from_: int, to: int, overhead: int) -> Path:
     ports = {
         # A probe that arrived counts, even if its answer was lost: that belongs to the other direction.
-        port: "ok" if (port, from_) in receiver.received else result
+        port: "ok" if (port, from_) in receiver.received or result == "stalls" else result
         for (port, number), result in sender.probed.items()
         if number == to
     }
@@ -144,4 +146,5 @@ def _path(sender: Report, receiver: Report, from_: int, to: int, overhead: int) 
         sent, milliseconds, error = sender.pinged[plane, to]
         return Pings(sent, *receiver.arrived.get((plane, from_), (0, 0)), milliseconds, error)
 
-    return Path(ports, travel(UNDERLAY), travel(VXLAN), overhead)
+    stalls = any(sender.probed[port, to] == "stalls" for port in ports)
+    return Path(ports, travel(UNDERLAY), travel(VXLAN), overhead, stalls)

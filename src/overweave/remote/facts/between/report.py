@@ -16,7 +16,7 @@ LINE = re.compile(
     rf"{READY}|{DONE}|{BYE}|failed {_PLANE} .+"
     rf"|listening {_PORT} {_ADDRESS}"
     rf"|taken {_PORT} {_ADDRESS} {_ERRNO} [A-Za-z0-9._?-]{{1,40}} [0-9]{{1,9}}"
-    rf"|probed {_PORT} {_NUMBER} (ok|silent|mute|{_ERRNO})"
+    rf"|probed {_PORT} {_NUMBER} (ok|silent|mute|stalls|{_ERRNO})"
     rf"|received {_PORT} {_NUMBER}"
     rf"|pinged {_PLANE} {_NUMBER} {_NUMBER} (-|{_NUMBER}\.{_NUMBER}) (-|{_ERRNO})"
     rf"|arrived {_PLANE} {_NUMBER} {_NUMBER} {_NUMBER}"

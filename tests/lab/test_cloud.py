@@ -1,0 +1,154 @@
+"""Hosts in a cloud: ssh reaches them at NAT addresses, they share no subnet, and their interfaces have a
+larger MTU than the paths between them."""
+
+from __future__ import annotations
+
+import json
+from contextlib import contextmanager
+
+import pytest
+from tests.lab.bed import GREEN, NOTHING_TO_DO, SLOT, bed_of, differences, load
+
+from overweave.lab import Lab, faults
+
+pytestmark = pytest.mark.lab
+
+ANCHORS = [f"overweave-anchor-overweave-host{number}" for number in (1, 2)]
+BOTH_GREEN = "2 of 2 directed pairs green"
+PROBING = "cat /proc/sys/net/ipv4/tcp_mtu_probing"
+NO_ERRORS = "OUTPUT -p icmp --icmp-type fragmentation-needed -j DROP"
+NO_ECHOES = "FORWARD -p icmp --icmp-type echo-request -j DROP"
+APART = "FORWARD -s 10.128.0.0/14 -d 10.128.0.0/14 -j DROP"
+
+
+@contextmanager
+def cloud(folder, hosts=2, like=("cloud",), engine="28", rules=()):
+    """``rules`` are those of the routers' packet filters."""
+    for lab in Lab.all():
+        if lab.name == f"cl{SLOT}":
+            lab.down()
+    lab = Lab.up(f"cl{SLOT}", hosts, f"10.95.{SLOT}.0/24", [engine], like=like)
+    with bed_of(lab, folder) as bed:
+        for rule in rules:
+            in_routers(bed, f"iptables -w -A {rule}")
+        yield bed
+
+
+def in_routers(bed, command):
+    spec = bed.lab.spec
+    for number in filter(spec.in_cloud, spec.numbers):
+        bed.machine("nsenter", f"--net=/run/netns/{spec.router(number)}", *command.split())
+
+
+def mtu_option(bed, network):
+    (found,) = json.loads(bed.do("host1", f"docker network inspect {network}"))
+    return found["Options"].get("com.docker.network.driver.mtu", "1500")
+
+
+def reaches(bed, name, address):
+    return bed.lab.host(name).run(("timeout", "2", "bash", "-c", f"head -c 4 < /dev/tcp/{address}/22")).ok
+
+
+def test_addresses_and_mtu_need_no_inventory(tmp_path):
+    with cloud(tmp_path) as bed:
+        report = tmp_path / "report.json"
+        ran = bed.deploy("--json", str(report)).ok()
+        assert BOTH_GREEN in ran.out
+        assert "chose host1 10.128.1.2 (eth0), host2 10.128.2.2 (eth0): " in ran.err
+        assert "chose the MTU 1500, although interfaces have 9001" in ran.err
+        chosen = load(report)["chosen"]
+        assert [(one["address"], one["why"]) for one in chosen["addresses"]] == [
+            (f"10.128.{number}.2", "the source of its default route") for number in (1, 2)
+        ]
+        assert chosen["mtu"] == 1500
+        assert bed.do("host1", PROBING) == "0\n"
+        again = bed.deploy()
+        assert again.out == NOTHING_TO_DO
+        assert "chose" not in again.err
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["28", "20.10-consul", "20.10-etcd"])
+def test_the_life_of_a_fleet_with_a_black_hole_for_large_packets(tmp_path, engine):
+    with cloud(tmp_path, 3, engine=engine, rules=[NO_ERRORS]) as bed:
+        before = bed.state()
+        ran = bed.deploy("-H", "host1,host2").ok()
+        assert BOTH_GREEN in ran.out
+        assert "tcp_mtu_probing=2" in ran.out
+        assert GREEN in bed.fab("add-host", "host3", "--yes").ok().out
+        assert bed.deploy().out == NOTHING_TO_DO
+        for task in (["doctor"], ["check"], ["trace", *ANCHORS]):
+            bed.fab(*task).ok()
+
+        declared = bed.write("declared.yml", bed.wanted() | {"networks": {"shop": {"driver": "overlay"}}})
+        bed.fab("apply-networks", "--yes", inventory=declared).ok()
+        assert mtu_option(bed, "shop") == "1500"
+        bed.deploy("--replace-network", "--subnet", "10.212.0.0/16").ok()
+        assert mtu_option(bed, "overweave") == "1500"
+
+        host3 = bed.lab.host("host3")
+        faults.power_off(host3, hard=False)
+        faults.power_on(host3)
+        assert bed.do("host3", PROBING) == "2\n"
+        bed.prove(GREEN, 120)
+        bed.fab("destroy-overlay", "--yes", inventory=declared).ok()
+        assert differences(before, bed.state()) == []
+        assert [bed.do(host.name, PROBING) for host in bed.hosts] == ["0\n"] * 3
+
+
+@pytest.mark.long
+def test_a_narrow_path_is_found_without_echoes_and_the_ingress_network_fits_it(tmp_path):
+    with cloud(tmp_path, rules=[NO_ECHOES]) as bed:
+        in_routers(bed, "ip route replace 10.128.0.0/14 dev wan mtu lock 1444")
+        assert BOTH_GREEN in bed.deploy().ok().out
+        assert [mtu_option(bed, name) for name in ("overweave", "ingress")] == ["1444", "1444"]
+        assert bed.deploy().out == NOTHING_TO_DO
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("words", [(), ("--encrypt",)], ids=["plain", "encrypted"])
+def test_cloud_hosts_and_others_form_one_overlay(tmp_path, words):
+    with cloud(tmp_path, 3, like=("cloud", "cloud", "debian"), rules=[NO_ERRORS]) as bed:
+        assert GREEN in bed.deploy(*words).ok().out
+        assert bed.deploy().out == NOTHING_TO_DO
+        bed.fab("doctor").ok()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("python", [True, False], ids=["measured", "unmeasured"])
+def test_hosts_in_different_clouds_need_the_tunnel(tmp_path, python):
+    with cloud(tmp_path, rules=[APART, NO_ERRORS]) as bed:
+        refused = bed.deploy()
+        said = " ".join(refused.said.split())
+        assert refused.status == 4
+        assert "don't reach each other at their own addresses" in said
+        assert "deploy-overlay --encrypt" in said
+        if not python:
+            bed.do("host2", "rm /usr/bin/python3*")
+        ran = bed.deploy("--encrypt").ok()
+        assert BOTH_GREEN in ran.out
+        assert f"host2 at {bed.hosts[1].address}:51820" in ran.err
+        assert bed.do("host2", "cat /sys/class/net/overweave0/mtu") == "1420\n"
+        assert bed.deploy().out == NOTHING_TO_DO
+
+
+@pytest.mark.long
+def test_the_profile_survives_faults_and_leaves_nothing(tmp_path):
+    with cloud(tmp_path) as bed:
+        spec, host2 = bed.lab.spec, bed.lab.host("host2")
+        both = (spec.own_address(1), spec.address(1))
+        assert "10.128.1.2/24" in bed.do("host1", "ip -4 -br address show eth0")
+        assert "10.128.2.2/32" in bed.do("host2", "ip -4 -br address show eth0")
+        bed.fab("lab.fault", "--name", spec.name, "host2", "--cut", "host1", "--mtu", "1400").ok()
+        assert not any(reaches(bed, "host2", address) for address in both)
+        faults.clear(host2)
+        faults.netem(host2, delay_ms=10)
+        assert all(reaches(bed, "host2", address) for address in both)
+        assert bed.do("host2", "cat /sys/class/net/eth0/mtu") == "9001\n"
+        faults.power_off(host2)
+        faults.power_on(host2)
+        assert all(reaches(bed, "host2", address) for address in both)
+    assert f"overweave-{spec.name}-" not in bed.machine("ip", "netns", "list")
+    routes = bed.machine("ip", "route", "show", "table", "all")
+    assert "10.128." not in routes
+    assert spec.bridge not in routes
