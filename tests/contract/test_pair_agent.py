@@ -26,12 +26,13 @@ GOSSIP = (Listen(TCP, frozenset({"dockerd"})), Listen(UDP, frozenset({"dockerd"}
 
 @pytest.fixture
 def measured(spaces):
-    def run(*, mtu=1500, vxlan=4789, listens=GOSSIP, more=None, addresses=None):
+    def run(*, mtu=1500, vxlan=4789, listens=GOSSIP, more=None, addresses=None, segments=False):
         cancel = Cancel()
         listening = dict.fromkeys(spaces, listens) | (more or {})
         addresses = addresses or {name: space.address for name, space in spaces.items()}
+        clock = SystemClock(cancel)
         found = measure(
-            spaces, addresses, listening, mtu=mtu, vxlan=vxlan, clock=SystemClock(cancel), cancel=cancel
+            spaces, addresses, listening, mtu=mtu, vxlan=vxlan, clock=clock, cancel=cancel, segments=segments
         )
         for name in addresses:
             spaces[name].process.wait(10)
@@ -126,6 +127,14 @@ def test_how_a_port_is_closed_is_reported(spaces, measured):
     assert paths[ONE, TWO].ports == {TCP: "ECONNREFUSED", UDP: "ECONNREFUSED"}
     assert paths[ONE, THREE].ports == {TCP: "EHOSTUNREACH", UDP: "ok"}
     assert paths[THREE, TWO].ports == {TCP: "ok", UDP: "EPERM"}
+
+
+def test_connections_stall_where_large_segments_get_lost_in_either_direction(spaces, measured):
+    large = ("-p", "tcp", "-m", "length", "--length", "1401:")
+    spaces[TWO].do("iptables", "-A", "INPUT", "-s", spaces[ONE].address, *large, "-j", "DROP")
+    facts = measured(segments=True)
+    assert bad(facts) == {}
+    assert {pair for pair, path in facts.paths.items() if path.stalls} == {(ONE, TWO), (TWO, ONE)}
 
 
 def test_the_largest_packet_that_passes_whole(spaces, measured):

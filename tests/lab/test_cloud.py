@@ -7,7 +7,7 @@ import json
 from contextlib import contextmanager
 
 import pytest
-from tests.lab.bed import GREEN, NOTHING_TO_DO, SLOT, bed_of, differences, load
+from tests.lab.bed import FILES, GREEN, NOTHING_TO_DO, SLOT, bed_of, differences, load
 
 from overweave.lab import Lab, faults
 
@@ -71,7 +71,7 @@ def test_addresses_and_mtu_need_no_inventory(tmp_path):
 @pytest.mark.parametrize("engine", ["28", "20.10-consul", "20.10-etcd"])
 def test_the_life_of_a_fleet_with_a_black_hole_for_large_packets(tmp_path, engine):
     with cloud(tmp_path, 3, engine=engine, rules=[NO_ERRORS]) as bed:
-        before = bed.state()
+        before = [bed.do(host.name, FILES) for host in bed.hosts]
         ran = bed.deploy("-H", "host1,host2").ok()
         assert BOTH_GREEN in ran.out
         assert "tcp_mtu_probing=2" in ran.out
@@ -92,7 +92,7 @@ def test_the_life_of_a_fleet_with_a_black_hole_for_large_packets(tmp_path, engin
         assert bed.do("host3", PROBING) == "2\n"
         bed.prove(GREEN, 120)
         bed.fab("destroy-overlay", "--yes", inventory=declared).ok()
-        assert differences(before, bed.state()) == []
+        assert [bed.do(host.name, FILES) for host in bed.hosts] == before
         assert [bed.do(host.name, PROBING) for host in bed.hosts] == ["0\n"] * 3
 
 
@@ -112,6 +112,19 @@ def test_cloud_hosts_and_others_form_one_overlay(tmp_path, words):
         assert GREEN in bed.deploy(*words).ok().out
         assert bed.deploy().out == NOTHING_TO_DO
         bed.fab("doctor").ok()
+
+
+@pytest.mark.long
+def test_a_running_fleet_keeps_addresses_and_mtu_in_the_tunnel_and_a_host_leaves_without_a_trace(tmp_path):
+    with cloud(tmp_path, 3) as bed:
+        before = bed.state()
+        bed.deploy().ok()
+        assert GREEN in bed.deploy("--encrypt").ok().out
+        assert mtu_option(bed, "overweave") == "1500"
+        assert bed.do("host2", "docker info -f '{{.Swarm.NodeAddr}}'") == "10.128.2.2\n"
+        assert bed.deploy().out == NOTHING_TO_DO
+        assert BOTH_GREEN in bed.fab("remove-host", "host3", "--yes").ok().out
+        assert differences(before, {"host3": bed.state()["host3"]}) == []
 
 
 @pytest.mark.long

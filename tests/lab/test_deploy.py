@@ -186,7 +186,9 @@ def test_again_there_is_nothing_to_do(first, bed):
     file = bed.folder / "again.json"
     ran = bed.fab("deploy-overlay", "-H", "host1,host2,host3", "--json", str(file))
     assert (ran.status, ran.out, ran.said) == (0, NOTHING_TO_DO, "")
-    assert load(file) == {"version": 1, "kind": "deployment", "changed": False}
+    report = load(file)
+    assert report.pop("chosen")["mtu_why"] == "the network has it"
+    assert report == {"version": 1, "kind": "deployment", "changed": False}
     assert bed.state() == before
     plan = bed.fab("plan-overlay")
     assert (plan.status, plan.out, plan.said) == (0, "nothing to do\n", "")

@@ -83,7 +83,8 @@ def _mtu_limits(devices: Mapping[str, Device]) -> Iterator[Limit]:
         # A tunnel needs room of its own, and the path below it may be narrower than the interfaces.
         if spare > 0 and not devices[hosts[0]].tunnel:
             text += (
-                f"; packets could be {spare} bytes larger: `fab deploy-overlay --mtu {mtu} --replace-network`"
+                f"; packets could be {spare} bytes larger if the paths between the hosts pass them: "
+                f"`fab deploy-overlay --mtu {mtu} --replace-network`"
             )
         yield Limit("mtu", text, tuple(hosts))
 

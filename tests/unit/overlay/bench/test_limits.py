@@ -67,7 +67,8 @@ def test_packets_that_could_be_larger_are_told():
     told = [limit.text for limit in limits(measured(0.96), {"a": Device("eth0", 9000, 1450, ALL_ON)})]
     assert told == [
         "1398 bytes of data in a packet, compared with 8948 on the underlay: at best 0.92 of it; packets "
-        "could be 7500 bytes larger: `fab deploy-overlay --mtu 9000 --replace-network`"
+        "could be 7500 bytes larger if the paths between the hosts pass them: "
+        "`fab deploy-overlay --mtu 9000 --replace-network`"
     ]
 
 
