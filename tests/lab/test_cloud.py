@@ -7,9 +7,9 @@ import json
 from contextlib import contextmanager
 
 import pytest
-from tests.lab.bed import FILES, GREEN, NOTHING_TO_DO, SLOT, bed_of, differences, load
+from tests.lab.bed import FILES, GREEN, NOTHING_TO_DO, SLOT, bed_of, differences, fresh, load
 
-from overweave.lab import Lab, faults
+from overweave.lab import faults
 
 pytestmark = pytest.mark.lab
 
@@ -24,10 +24,7 @@ APART = "FORWARD -s 10.128.0.0/14 -d 10.128.0.0/14 -j DROP"
 @contextmanager
 def cloud(folder, hosts=2, like=("cloud",), engine="28", rules=()):
     """``rules`` are those of the routers' packet filters."""
-    for lab in Lab.all():
-        if lab.name == f"cl{SLOT}":
-            lab.down()
-    lab = Lab.up(f"cl{SLOT}", hosts, f"10.95.{SLOT}.0/24", [engine], like=like)
+    lab = fresh(f"cl{SLOT}", hosts, f"10.95.{SLOT}.0/24", [engine], like=like)
     with bed_of(lab, folder) as bed:
         for rule in rules:
             in_routers(bed, f"iptables -w -A {rule}")
