@@ -243,7 +243,8 @@ def test_a_user_whom_sudo_does_not_let(untouched, user):
         f"{user}@host1,host2",
         status=3,
         said=f"host1: sudo asks user {user} for a password, or does not know the user\n"
-        f"  -> add --prompt-for-sudo-password, or give {user} NOPASSWD in /etc/sudoers.d",
+        "  -> add --prompt-for-sudo-password; without a terminal, set FABRIC_SUDO_PASSWORD in the "
+        f"environment; or give {user} NOPASSWD in /etc/sudoers.d",
     )
 
 

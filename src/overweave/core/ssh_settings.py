@@ -46,13 +46,13 @@ def ask_ssh(name: str, configuration: str, options: tuple[str, ...] = ()) -> Map
     """The values of each keyword, in small letters. Raises `UsageError` if ssh refuses the configuration, and
     `FileNotFoundError` if there is no ssh."""
     refuse_for_shells(name)
-    with tempfile.TemporaryFile() as file:
-        # A file, as ssh reads it twice for `Match final`.
+    with tempfile.NamedTemporaryFile() as file:
+        # ssh reads it twice for `Match final`. On macOS, /dev/stdin would be at its end the second time.
         file.write(f"{configuration}{DEFAULTS}".encode(errors="surrogateescape"))
-        file.seek(0)
+        file.flush()
         asked = subprocess.run(
-            ("ssh", "-G", "-T", "-F", "/dev/stdin", *options, "--", name),
-            stdin=file,
+            ("ssh", "-G", "-T", "-F", file.name, *options, "--", name),
+            stdin=subprocess.DEVNULL,
             capture_output=True,
             encoding="utf-8",
             errors="surrogateescape",
@@ -63,7 +63,7 @@ def ask_ssh(name: str, configuration: str, options: tuple[str, ...] = ()) -> Map
         return ask_ssh(name, configuration, (*options, "-o", "ProxyJump=none"))
     if asked.returncode:
         reasons = [one_line(line, 300) for line in asked.stderr.splitlines() if line.strip()]
-        reason = re.sub(r"^/dev/stdin:? ", "", reasons[0]) if reasons else "it does not say why"
+        reason = re.sub(rf"^{re.escape(file.name)}:? ", "", reasons[0]) if reasons else "it does not say why"
         # This is the same for all hosts, so it is reported once.
         raise UsageError(f"refuses its configuration: {reason}", host="ssh", hint="correct that line")
     lines = (line.partition(" ") for line in asked.stdout.splitlines())

@@ -60,6 +60,17 @@ def public_key(path: Path) -> bytes | None:
     return None
 
 
+def is_locked(path: Path) -> bool:
+    """Whether a private key has a passphrase."""
+    with contextlib.suppress(OSError, ValueError):
+        first, _, rest = path.read_text().strip().partition("\n")
+        if first != BEGIN:
+            return "Proc-Type: 4,ENCRYPTED" in rest or "ENCRYPTED" in first
+        data = base64.b64decode(rest.partition("-----")[0]).removeprefix(FORMAT)
+        return paramiko.Message(data).get_binary() != b"none"
+    return False
+
+
 def _public_part(data: bytes) -> bytes:
     """The public part of a private key in OpenSSH's own format (PROTOCOL.key), which does not encrypt it."""
     message = paramiko.Message(data)

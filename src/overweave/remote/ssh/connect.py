@@ -4,10 +4,12 @@ socket."""
 from __future__ import annotations
 
 import random
+from collections.abc import Collection
+from contextlib import closing
 
 import fabric
 
-from overweave.core.errors import HostKeyProblem
+from overweave.core.errors import HostKeyProblem, Interrupted
 from overweave.core.frozen import frozen
 from overweave.core.model import NO_JUMP, Host
 from overweave.core.parallel import Cancel
@@ -16,10 +18,13 @@ from .agent import USUAL, Agent
 from .errors import connection_problem
 from .host_keys import trust
 from .jump_hosts import JumpHosts, gateway_of
+from .kept import account_of
 from .login import Connection
+from .prompts import Prompts, Queued
 from .settings import with_settings
 from .transport import Dropped, OrderedTransport
 
+JUMP_HOST = "jump host "
 CONNECT_SECONDS = 10
 ATTEMPTS = 6
 """How often to log in if sshd drops the connection at once. Of thirty at a time, it drops half."""
@@ -37,8 +42,11 @@ class Connector:
     cancel: Cancel
     accept_new_host_keys: bool = False
 
-    def connect(self) -> fabric.Connection:
-        """Raises `ConnectionProblem` or a subclass. The ``host`` of the error may be a jump host."""
+    def connect(self, besides: Collection[Connection] = ()) -> Connection:
+        """A new connection, or a kept one ``besides`` these. The caller releases it.
+
+        Raises `ConnectionProblem` or a subclass. The ``host`` of the error may be a jump host.
+        """
         host, access = self.host, self.host.access
         connection = connection_to(host, self.config)
         self._trust(connection, host.name)
@@ -49,13 +57,12 @@ class Connector:
         )
         connection.gateway = gateway
         with self.jump_hosts.turn(gateway):
-            self._log_in(connection, host.name)
-        return connection
+            return self._open(connection, host.name, besides)
 
-    def _connect_jump_host(self, connection: fabric.Connection) -> None:
-        name = f"jump host {connection.original_host}"
+    def _connect_jump_host(self, connection: Connection) -> Connection:
+        name = f"{JUMP_HOST}{connection.original_host}"
         self._trust(connection, name, is_jump_host=True)
-        self._log_in(connection, name)
+        return self._open(connection, name)
 
     def _trust(self, connection: fabric.Connection, name: str, *, is_jump_host: bool = False) -> None:
         access = self.host.access
@@ -68,22 +75,47 @@ class Connector:
             e.host = name
             raise
 
-    def _log_in(self, connection: fabric.Connection, name: str) -> None:
+    def _open(self, connection: Connection, name: str, besides: Collection[Connection] = ()) -> Connection:
+        account = account_of(connection)
+        with account.lock:
+            try:
+                if kept := account.reuse(besides):
+                    connection.client.verify(kept.transport)
+                    return kept
+                who = f"{connection.user}@{name.removeprefix(JUMP_HOST).rpartition('@')[2]}"
+                batch = connection.ssh_config.get("batchmode") == "yes"
+                connection.client.prompts = prompts = Prompts(who, account.answers, self.cancel, batch=batch)
+                with prompts.open():
+                    self._log_in(connection)
+            except Interrupted:
+                raise
+            except Exception as e:
+                raise connection_problem(e, connection, name, connection.connect_timeout) from e
+            if prompts.asked:
+                account.keep(connection)
+        return connection
+
+    def _log_in(self, connection: Connection) -> None:
         for attempt in range(1, ATTEMPTS + 1):
             try:
-                connection.client._agent = agent_of(connection)
-                connection.open()
+                connection.client._agent = agent = agent_of(connection)
+                # Its socket would double the open files of a fleet, and macOS allows 256.
+                with closing(agent):
+                    connection.open()
                 break
             except Exception as e:
                 connection.client.close()
-                if not isinstance(e, Dropped) or attempt == ATTEMPTS:
-                    raise connection_problem(e, connection, name, connection.connect_timeout) from e
+                if not isinstance(e, Dropped | Queued) or attempt == ATTEMPTS:
+                    raise
+                if isinstance(e, Queued):
+                    connection.client.prompts.take_turn()
+                    continue
             # Random pauses, so that connections that were dropped together don't come back together.
             self.cancel.pause(PAUSE_SECONDS * attempt * random.uniform(0.5, 1.5))  # noqa: S311
         connection.transport.watch()
 
 
-def connection_to(host: Host, config: fabric.Config) -> fabric.Connection:
+def connection_to(host: Host, config: fabric.Config) -> Connection:
     """Prepare a connection without opening it, or those to its jump hosts."""
     access = host.access
     # A fresh dictionary per host: Fabric appends key files to the one of the configuration.

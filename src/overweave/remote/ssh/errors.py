@@ -12,11 +12,17 @@ import paramiko
 
 from overweave.core.errors import ConnectionProblem, OverweaveError, Unreachable
 
-from .login import Connection, NeedsAgent
+from .login import Connection, NeedsAgent, WrongAnswer
 from .transport import PROHIBITED, Dropped, NotOpened
 
 NO_ANSWER = "is the host up, and its sshd running?"
 NOT_ACCEPTED = f"{NO_ANSWER} If its firewall limits new connections (`ufw limit`), wait 30 s"
+LOCKED = (
+    "has a passphrase, and ssh-agent does not hold it",
+    "give the passphrase with --prompt-for-passphrase",
+)
+FIDO = ("is a FIDO key, which Overweave can use only through ssh-agent", "give another key with -i FILE")
+NOT_SIGNED = "key cannot be used for signing"
 
 
 def connection_problem(error: Exception, connection: Connection, name: str, seconds: float) -> OverweaveError:
@@ -31,16 +37,23 @@ def connection_problem(error: Exception, connection: Connection, name: str, seco
         error.host = name
         return error
     if isinstance(error, NeedsAgent):
+        why, otherwise = LOCKED if error.locked else FIDO
         return problem(
-            f"user {user} was not let in at {where}: {error.file} is a FIDO key, "
-            "which Overweave can use only through ssh-agent",
-            hint=f"`{shlex.join(('ssh-add', str(error.file)))}`, or give another key with -i FILE",
+            f"user {user} was not let in at {where}: {error.file} {why}",
+            hint=f"`{shlex.join(('ssh-add', str(error.file)))}`, or {otherwise}",
         )
-    if isinstance(error, paramiko.PasswordRequiredException):
+    if isinstance(error, paramiko.SSHException) and NOT_SIGNED in str(error):
         return problem(
-            "the ssh key has a passphrase", hint="load it with ssh-add, or --prompt-for-passphrase"
+            "ssh-agent did not sign with a key that it holds",
+            hint="confirm the request or touch the FIDO token; `IdentityFile` with `IdentitiesOnly yes` in "
+            "~/.ssh/config keeps other keys out",
         )
-    if isinstance(error, paramiko.AuthenticationException) or "No authentication methods" in str(error):
+    if isinstance(error, WrongAnswer):
+        return problem(
+            f"user {user} was not let in at {where}: the answer to its prompt was wrong, or came too late",
+            hint=f"try `ssh -p {connection.port} {user}@{connection.host}`",
+        )
+    if isinstance(error, paramiko.AuthenticationException):
         return problem(
             f"user {user} was not let in at {where}: no key or password was accepted",
             hint=f"try `ssh -p {connection.port} {user}@{connection.host}`; "

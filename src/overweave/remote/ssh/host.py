@@ -25,6 +25,7 @@ from overweave.core.protocols import Engine, Record, Recorder, Stream, unrecorde
 from .connect import CONNECT_SECONDS, Connector
 from .exchange import BROKEN, KILLED, Check, Ended, EndlessOutput, closed_on_error, exchange, unless_ended
 from .jump_hosts import JumpHosts
+from .login import Connection
 from .login_noise import AfterMark, before_mark, make_mark
 from .ports import Ports, local_port
 from .questions import Questions
@@ -72,7 +73,7 @@ class SshHost:
         self._given_password = Secret(password) if password else None
         connector = Connector(host, config, jump_hosts, cancel, accept_new_host_keys=accept_new_host_keys)
         self._connect = connector.connect
-        self._connection: fabric.Connection | None = None
+        self._connection: Connection | None = None
         self._sessions = Sessions(host.name, self._connect)
         self._runner = Runner(self._mark)
         self._ports = Ports(host.name, self._mark, lambda: self._connected().transport, self._session)
@@ -98,8 +99,9 @@ class SshHost:
 
     def close(self) -> None:
         self._sessions.close()
-        if self._connection is not None:
-            self._connection.client.close()
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            connection.release()
 
     def check(self) -> None:
         """Raises `ConnectionProblem` if the connection is gone."""
@@ -154,12 +156,14 @@ class SshHost:
         self._record(Record(self.host.name, what, time.monotonic() - started, outcome, output))
 
     def _is_connected(self) -> bool:
-        return self._connection is not None and self._connection.transport.is_active()
+        connection = self._connection
+        return connection is not None and connection.transport.is_active()
 
-    def _connected(self) -> fabric.Connection:
-        if not self._is_connected():
+    def _connected(self) -> Connection:
+        connection = self._connection
+        if connection is None or not connection.transport.is_active():
             raise self._gone()
-        return self._connection
+        return connection
 
     def _gone(self) -> ConnectionProblem:
         self._record_end()
@@ -179,7 +183,7 @@ class SshHost:
         encoded = self._encode(line, shown)
         channel = None
         try:
-            channel = self._sessions.open(self._connected().transport, CONNECT_SECONDS)
+            channel = self._sessions.open(self._connected(), CONNECT_SECONDS)
             channel.exec_command(encoded)
             if password:
                 with unless_ended(channel):

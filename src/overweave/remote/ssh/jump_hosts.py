@@ -63,7 +63,7 @@ class JumpHosts:
         self._commands = threading.BoundedSemaphore(COMMANDS)
 
     def connect(
-        self, gateway: Gateway, access: Hashable, connect_one: Callable[[fabric.Connection], None]
+        self, gateway: Gateway, access: Hashable, connect_one: Callable[[Connection], Connection]
     ) -> Gateway:
         """Connect the jump hosts up to a gateway, unless they are connected already.
 
@@ -80,11 +80,11 @@ class JumpHosts:
             connection = self._connections.setdefault(key, Future())
         if is_first:
             try:
-                connect_one(gateway)
+                opened = connect_one(gateway)
             except BaseException as e:
                 connection.set_exception(e)
             else:
-                connection.set_result(gateway)
+                connection.set_result(opened)
         return connection.result()
 
     def turn(self, gateway: Gateway) -> contextlib.AbstractContextManager[object]:
@@ -97,4 +97,4 @@ class JumpHosts:
             connections, self._connections = [*self._connections.values()], {}
         for connection in reversed(connections):
             if connection.done() and connection.exception() is None:
-                connection.result().client.close()
+                connection.result().release()

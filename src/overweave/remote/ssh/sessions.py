@@ -6,60 +6,79 @@ and each connection to the engine need one.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import threading
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from weakref import WeakSet
 
-import fabric
 import paramiko
 
 from overweave.core.errors import ConnectionProblem
 
+from .exchange import BROKEN
+from .login import Connection
 from .transport import CONNECT_FAILED, NotOpened
 
 REMEDY = "set `MaxSessions 10` in /etc/ssh/sshd_config on the host, and reload its sshd"
 
 
 class Sessions:
-    """``connect`` opens another connection to the ``host``. It raises `ConnectionProblem`."""
+    """``connect`` gives a connection to the ``host`` besides the given ones. Raises `ConnectionProblem`."""
 
-    def __init__(self, host: str, connect: Callable[[], fabric.Connection]) -> None:
+    def __init__(self, host: str, connect: Callable[[Collection[Connection]], Connection]) -> None:
         self._host = host
         self._connect = connect
-        self._further: list[fabric.Connection] = []
+        self._further: list[Connection] = []
+        self._on_kept: WeakSet[paramiko.Channel] = WeakSet()
+        self._lock = threading.Lock()
 
-    def open(self, first: paramiko.Transport, seconds: float) -> paramiko.Channel:
+    def open(self, first: Connection, seconds: float) -> paramiko.Channel:
         """Open a session on the ``first`` connection, or on another one if that is full.
 
         Raises the errors of paramiko, and `ConnectionProblem` if the host allows too few sessions.
         """
-        further = [c.transport for c in self._further if c.transport.is_active()]
-        for transport in (first, *further):
-            if (session := _open(transport, seconds)) is not None:
+        tried = (first, *(c for c in self._further if c.transport.is_active()))
+        for connection in tried:
+            if (session := self._open(connection, seconds)) is not None:
                 return session
         try:
-            connection = self._connect()
+            connection = self._connect(tried)
         except ConnectionProblem as e:
             raise ConnectionProblem(
                 f"its sshd allows no more sessions here, and another connection fails: {e.message}",
                 host=self._host,
                 hint=REMEDY,
             ) from e
-        self._further.append(connection)
-        if (session := _open(connection.transport, seconds)) is None:
-            raise ConnectionProblem(
-                "its sshd allows no sessions (`MaxSessions 0`)", host=self._host, hint=REMEDY
-            )
-        return session
+        try:
+            session = self._open(connection, seconds)
+        finally:
+            # Only now, or another thread may take its only session.
+            self._further.append(connection)
+        if session is not None:
+            return session
+        if connection.reused:
+            return self.open(first, seconds)
+        raise ConnectionProblem("its sshd allows no sessions (`MaxSessions 0`)", host=self._host, hint=REMEDY)
 
     def close(self) -> None:
+        """End all sessions. On a connection that is not kept, its end does that."""
+        with self._lock:
+            sessions = list(self._on_kept)
+        for session in sessions:
+            with suppress(*BROKEN):
+                session.close()
         for connection in self._further:
-            connection.client.close()
+            connection.release()
 
-
-def _open(transport: paramiko.Transport, seconds: float) -> paramiko.Channel | None:
-    """None if the connection has too many already."""
-    try:
-        return transport.open_session(timeout=seconds)
-    except NotOpened as e:
-        if e.code != CONNECT_FAILED:
-            raise
-        return None
+    def _open(self, connection: Connection, seconds: float) -> paramiko.Channel | None:
+        """None if the connection has too many already."""
+        try:
+            session: paramiko.Channel = connection.transport.open_session(timeout=seconds)
+        except NotOpened as e:
+            if e.code != CONNECT_FAILED:
+                raise
+            return None
+        if connection.kept:
+            with self._lock:
+                self._on_kept.add(session)
+        return session

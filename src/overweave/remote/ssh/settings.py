@@ -23,7 +23,15 @@ from overweave.core.ssh_settings import (
 
 USUAL_FILES = ("~/.ssh/config", "/etc/ssh/ssh_config")
 KNOWN_HOSTS = "~/.ssh/known_hosts"
-PASSED_ON = ("hostname", "proxyjump", "proxycommand", "hostkeyalias", "identitiesonly", "identityagent")
+PASSED_ON = (
+    "hostname",
+    "proxyjump",
+    "proxycommand",
+    "hostkeyalias",
+    "identitiesonly",
+    "identityagent",
+    "batchmode",
+)
 
 
 def with_settings(

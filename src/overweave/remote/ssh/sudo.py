@@ -14,6 +14,8 @@ WITH_PASSWORD = ("sudo", "-k", "-S", "-p", "", "--")
 ENGLISH = ("env", "LC_ALL=C")
 NOT_FOUND = 127
 WANTS_TERMINAL = "must have a tty"
+WANTS_PASSWORD = ("password is required", "interactive authentication is required")
+"""The words of sudo, and of sudo-rs."""
 
 
 def become_root(run: Callable[[Command], Result], user: str, password: Secret | None) -> tuple[str, ...]:
@@ -47,10 +49,11 @@ def _refusal(user: str, result: Result) -> SudoProblem:
         return SudoProblem(
             f"sudo does not take the password of user {user}", hint=f"try `sudo -v` as {user} on the host"
         )
-    if "password is required" in result.stderr:
+    if any(words in result.stderr for words in WANTS_PASSWORD):
         return SudoProblem(
             f"sudo asks user {user} for a password, or does not know the user",
-            hint=f"add --prompt-for-sudo-password, or give {user} NOPASSWD in /etc/sudoers.d",
+            hint="add --prompt-for-sudo-password; without a terminal, set FABRIC_SUDO_PASSWORD in the "
+            f"environment; or give {user} NOPASSWD in /etc/sudoers.d",
         )
     said = one_line(result.output, 200).removeprefix("sudo: ")
     return SudoProblem(

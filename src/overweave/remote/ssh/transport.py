@@ -22,6 +22,8 @@ host that is gone takes minutes to give up."""
 
 CIPHERS: tuple[str, ...] = paramiko.Transport._preferred_ciphers  # type: ignore[attr-defined]
 
+KEEPALIVE = "keepalive@openssh.com"
+
 PROHIBITED, CONNECT_FAILED = 1, 2
 """Why sshd opens no channel (RFC 4254, 5.1): its settings forbid it, or nothing answers. One session too many
 gets the second reason, too."""
@@ -109,13 +111,20 @@ class OrderedTransport(paramiko.Transport):
         """From now on, end the connection when the host is silent for too long. Call this after the login."""
         self._watched.watch(self._ask)
 
+    def answers(self) -> bool:
+        """Whether the host is still there. A connection outlives a reboot until something is sent."""
+        with suppress(EOFError, OSError, paramiko.SSHException):
+            if self.is_active():
+                self.global_request(KEEPALIVE)
+        return self.is_active()
+
     def _ask(self) -> None:
         """Ask for something that every ssh server has to answer, if only with a no."""
         # Not while keys are exchanged: this thread has to read the new ones.
         if self.clear_to_send.is_set():
             asked = paramiko.Message()
             asked.add_byte(cMSG_GLOBAL_REQUEST)
-            asked.add_string("keepalive@openssh.com")
+            asked.add_string(KEEPALIVE)
             asked.add_boolean(True)
             self._send_user_message(asked)  # type: ignore[attr-defined]
 

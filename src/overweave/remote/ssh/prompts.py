@@ -1,0 +1,131 @@
+"""Answers what an sshd asks during a login: a second factor, or a password. One host asks at a time."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from overweave.core.command import Secret
+from overweave.core.errors import ConnectionProblem, Interrupted
+from overweave.core.parallel import Cancel
+from overweave.core.printable import one_line
+
+from . import terminal
+
+TRIES = 3
+"""As ssh's `NumberOfPasswordPrompts`."""
+QUEUE_SECONDS = 15.0
+"""How long a login waits for the prompts of other hosts. sshd hangs up after its `LoginGraceTime`, which
+hardened hosts set to 30 or 60 s."""
+_TURN = threading.Lock()
+
+
+class Queued(Exception):
+    """Other hosts are still asking. Hang up, `take_turn`, and connect again."""
+
+
+class Prompts:
+    """The questions of one login. ``who`` begins each, as in ``ops@web1``. ``batch`` is ssh's `BatchMode`.
+
+    ``remembered`` has the answers of an earlier login to this host, which are tried first. They are removed
+    if the host refuses them, and each answer that the host accepts is added.
+    """
+
+    def __init__(self, who: str, remembered: dict[str, Secret], cancel: Cancel, *, batch: bool) -> None:
+        self._who, self._remembered, self._cancel, self._batch = who, remembered, cancel, batch
+        self._unused = dict(remembered)
+        self._given: dict[str, Secret] = {}
+        self._has_turn = self._ended = self._typed = False
+        self._note = ""
+        self._refusals = 0
+        self.password: str | None = None
+        """That of --prompt-for-login-password. It answers the first question."""
+        self.asked = False
+        """Whether this login needed the user."""
+
+    @contextmanager
+    def open(self) -> Iterator[None]:
+        """The login. Its turn lasts to the end, so that a host's questions stay together."""
+        try:
+            yield
+        finally:
+            self._ended = True
+            if self._has_turn:
+                _TURN.release()
+
+    def take_turn(self, seconds: float = float("inf")) -> None:
+        """Raises `Queued` after ``seconds``."""
+        end = time.monotonic() + seconds
+        while not self._has_turn:
+            self._check()
+            if time.monotonic() > end:
+                raise Queued
+            self._has_turn = _TURN.acquire(timeout=terminal.TICK_SECONDS)
+
+    def __call__(self, title: str, instructions: str, questions: Sequence[tuple[str, bool]]) -> list[str]:
+        """paramiko calls it for each request of keyboard-interactive. No answer is echoed, whatever the host
+        allows."""
+        if lines := [line for line in map(one_line, f"{title}\n{instructions}".splitlines()) if line]:
+            self.take_turn(QUEUE_SECONDS)
+            terminal.say("\n".join(f"({self._who}) {line}" for line in lines))
+        return [self.answer(question) for question, _ in questions]
+
+    def answer(self, question: str) -> str:
+        """Raises `ConnectionProblem` if nobody answers, and `Queued`."""
+        if question in self._unused:
+            answer, self.asked = self._unused.pop(question).reveal(), True
+        elif self.password is not None:
+            answer, self.password = self.password, None
+            return answer
+        else:
+            answer, self.asked, self._typed = self._ask(question), True, True
+        self._given[question] = Secret(answer)
+        return answer
+
+    def accepted(self) -> None:
+        self._remembered.update(self._given)
+        self._given = {}
+
+    def refused(self) -> bool:
+        """Whether to try again."""
+        if self._given and not self._typed:
+            self._note = "another connection needs a new answer, because `MaxSessions` is low or one was lost"
+        else:
+            self._note = "not accepted, try again"
+            self._refusals += 1
+        # A host that asks nothing would refuse again.
+        again = self.asked and self._refusals < TRIES
+        self._remembered.clear()
+        self._unused, self._given, self._typed = {}, {}, False
+        return again
+
+    def _ask(self, question: str) -> str:
+        # Some have a menu before their last line.
+        *menu, last = [line for line in map(one_line, question.splitlines()) if line] or ["Answer:"]
+        if self._batch or not terminal.can_ask():
+            raise ConnectionProblem(
+                f'the login asks "{last}", and '
+                + ("ssh's configuration has `BatchMode yes`" if self._batch else "there is no terminal"),
+                hint="remove that setting for this host"
+                if self._batch
+                else "run the command in a terminal, or set SSH_ASKPASS to a program that prints the answer; "
+                "for unattended runs, use an account that needs only a key",
+            )
+        self.take_turn(QUEUE_SECONDS)
+        for line in filter(None, (self._note, *menu)):
+            terminal.say(f"({self._who}) {line}")
+        self._note = ""
+        answer = terminal.ask(f"({self._who}) {last} ", self._cancel, self._check)
+        if answer is None:
+            raise ConnectionProblem(
+                f'the login asks "{last}", and got no answer',
+                hint="run the same command again; if SSH_ASKPASS is set, check its program",
+            )
+        return answer
+
+    def _check(self) -> None:
+        self._cancel.check()
+        if self._ended:
+            raise Interrupted("the login has ended")
