@@ -21,6 +21,8 @@ nav:
       - security.md
   - Deploy:
       - start.md
+      - logins.md
+      - fabfile.md
       - containers.md
       - inventories.md
       - backends.md

@@ -3,7 +3,7 @@
 
 # Login settings for all hosts; each key also works per host. Missing ones come from ~/.ssh/config.
 ssh:
-  user: ops                   # a user other than root needs sudo: docs/on-the-hosts.md
+  user: ops                   # a user other than root needs sudo: docs/logins.md
   port: 22
   key: ~/.ssh/id_ed25519      # relative paths start at this file's folder
   known_hosts: ~/.ssh/known_hosts   # or a list of files; host keys are always verified

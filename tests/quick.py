@@ -9,7 +9,7 @@ SLOW = (
     "unit/test_(package|patterns|second_try|claims|docs_commands|docs_output|hints|named_files).py",
     "unit/scripts/test_site.py",
     # They start an interpreter or a shell script again and again.
-    "unit/cli/test_(always_written|collection|usage).py",
+    "unit/cli/test_(always_written|collection|fabfile|usage).py",
     "unit/overlay/(test_boot_unit|proof/test_busybox).py",
     "unit/remote/test_(audit|lock).py",
     # Large fleets and large input, where other cases have small ones.

@@ -133,7 +133,9 @@ if __name__ == "__main__":
 
     # All modules: commands import many of them only when they come to need them.
     for module in pkgutil.walk_packages(overweave.__path__, "overweave."):
-        importlib.import_module(module.name)
+        # That one changes Fabric's program, which only a fabfile may do.
+        if module.name != "overweave.cli.fabfile":
+            importlib.import_module(module.name)
     sys.argv = serve(socket.socket(fileno=int(sys.argv[1])))
     sys.path[0] = os.path.dirname(sys.argv[0])
     try:

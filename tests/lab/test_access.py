@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import pty
 import re
+import termios
 import threading
 
 import pytest
 from tests.lab.bed import GREEN, NET, NOTHING_TO_DO, SECONDS, as_made
 from tests.lab.marks import on_current
+from tests.unit.cli.test_fabfile import DOCUMENTED
 
 from overweave.lab.recipe import SUDO_PASSWORD
 
@@ -146,24 +148,27 @@ def test_a_user_with_sudo_deploys_and_takes_away(clean):
     assert as_made(clean.state()) == as_made(clean.pristine)
 
 
-def typed(bed, *words, answers):
-    """Run `fab` at a terminal, and type each answer when its question appears: (status, what it showed)."""
+def typed(bed, *words, answers, **more):
+    """Run `fab` at a terminal, and type each answer when its question appears: (status, what it showed). An
+    answer may be a function that returns it."""
     master, slave = pty.openpty()
-    process = bed.start(
-        *words, inventory=bed.inventory, before=("setsid", "--ctty"), stdin=slave, stdout=slave, stderr=slave
-    )
+    more = {"inventory": bed.inventory, "stdin": slave, "stdout": slave, "stderr": slave} | more
+    process = bed.start(*words, before=("setsid", "--ctty"), **more)
     os.close(slave)
     watchdog = threading.Timer(SECONDS, process.kill)
     watchdog.start()
-    shown, left = "", list(answers)
+    shown, answered, left = "", 0, list(answers)
     try:
         while True:
             try:
                 shown += os.read(master, 4096).decode(errors="replace")
             except OSError:  # the other end is gone
                 break
-            if left and left[0][0] in shown:
-                os.write(master, f"{left.pop(0)[1]}\n".encode())
+            if left and left[0][0] in shown[answered:]:
+                answered, (_, answer) = len(shown), left.pop(0)
+                line = answer() if callable(answer) else answer
+                os.write(master, (f"{line}\n" if line.isprintable() else line).encode())
+        assert termios.tcgetattr(master)[3] & termios.ECHO, "it has left the terminal without echo"
         return process.wait(), re.sub(r"\x1b\[[0-9;]*m", "", shown).replace("\r\n", "\n")
     finally:
         watchdog.cancel()
@@ -173,7 +178,7 @@ def typed(bed, *words, answers):
 
 
 def test_a_password_for_sudo_is_asked_once(bed):
-    prompt = "'sudo.password' config value: "
+    prompt = "Password for sudo on the hosts: "
     ask = ("--prompt-for-sudo-password", "status", "-H", "pwops@host1,pwops@host2")
     status, shown = typed(bed, *ask, answers=[(prompt, SUDO_PASSWORD)])
     assert status in (0, 1), shown
@@ -209,6 +214,16 @@ def test_fabrics_own_tasks_run_once_for_each_host(bed, fabfile):
         f"each {NET}.12 host2",
         f"whole root@{NET}.11,root@{NET}.12",
     ]
+
+
+@pytest.mark.long
+@on_current
+def test_the_documented_fabfile_deploys_after_a_task_of_its_own(clean, images, tmp_path):
+    (tmp_path / "fabfile.py").write_text(DOCUMENTED)
+    options = ("-i", str(clean.lab.key), "-H", f"root@{NET}.11,root@{NET}.12")
+    ran = clean.run("uptime", "deploy-overlay", "release", *options, cwd=tmp_path, inventory=images).ok()
+    assert ran.out.partition("2 of 2 directed pairs green")[0].count("load average") == 2
+    assert NOTHING_TO_DO in ran.out
 
 
 def test_a_command_after_two_dashes_runs_on_every_host(bed):

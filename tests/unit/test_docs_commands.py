@@ -50,6 +50,8 @@ class CommandLine:
     def __init__(self) -> None:
         self.collection = collect(ROOT)
         self.names = set(self.collection.task_names)
+        # The user's own in docs/fabfile.md.
+        self.collection.add_task(fabric.task(name="uptime")(lambda c: None))
 
     def parse(self, command: str) -> tuple[list[str], set[str]]:
         """The tasks that it calls, and the options that are given to them. Raises `ParseError`."""

@@ -6,7 +6,7 @@ import ast
 import re
 from pathlib import Path
 
-from invoke.context import Context
+from tests.unit.cli.test_options import CONTEXT
 
 from overweave.cli import catalogue
 from overweave.cli.inventory import inventory_example
@@ -56,7 +56,7 @@ def test_no_message_help_or_template_names_one():
 
 
 def test_the_example_is_printed_whole_and_names_none(capsys):
-    inventory_example(Context())
+    inventory_example(CONTEXT)
     printed = capsys.readouterr().out
     assert OF_CHECKOUT.findall(printed) == []
     assert read_text(printed.encode()) == read_text((ROOT / "inventory/example.yml").read_bytes())

@@ -125,6 +125,14 @@ def test_the_wheel_runs_where_there_is_no_checkout(dist, install, tasks):
     assert "Example: python -m overweave status -H" in run("python", "-m", "overweave", "help", "status")
 
 
+def test_a_fabfile_beside_the_installed_wheel_has_all_tasks(dist, install, tasks, tmp_path):
+    run = install(str(*dist.glob("*.whl")))
+    shutil.copy(ROOT / "fabfile.py", tmp_path)
+    fab = ("python", str(Path(sys.executable).with_name("fab")))
+    assert run(*fab, "--list") == tasks
+    assert "web2" in run(*fab, "show-inventory", "-H", "web1,web2")
+
+
 def test_a_git_url_gives_all_tasks(source, install, tasks):
     assert install(f"git+{source.as_uri()}")("overweave", "--list") == tasks
 

@@ -1,4 +1,4 @@
-"""All tasks in one collection, for `fab` in a checkout and for `overweave` anywhere."""
+"""All tasks in one collection, for `fab` with a fabfile and for `overweave` anywhere."""
 
 from __future__ import annotations
 
@@ -55,6 +55,18 @@ def collect(folder: Path, words: Sequence[str] | None = None) -> Collection:
             add(runbooks, "", partial(find_runbooks.find, theirs))
         root.add_collection(runbooks)
     return root
+
+
+def merge(ours: Collection, into: Collection) -> None:
+    """Add our tasks to those of a user, who keeps each name that both have."""
+    for name, task in ours.tasks.items():
+        if into.transform(name) not in into.tasks and into.transform(name) not in into.collections:
+            into.add_task(task, name)
+    for name, group in ours.collections.items():
+        if name in into.collections:
+            merge(group, into.collections[name])
+        elif name not in into.tasks:
+            into.add_collection(group)
 
 
 def catalogue_text() -> str:

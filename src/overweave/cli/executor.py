@@ -1,6 +1,6 @@
 """How tasks meet hosts: a cluster task once for the whole ``-H`` list, any other once per host.
 
-`fabric.yaml` names `FleetExecutor` in ``tasks.executor_class``, so the stock `fab` command uses it.
+Users' fabric.yaml files name `FleetExecutor` in ``tasks.executor_class``.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable
 from dataclasses import replace
 from enum import StrEnum
-from typing import Any
+from typing import Any, NoReturn
 
 import fabric
 from fabric.executor import Executor
@@ -141,6 +141,8 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
         ]
 
     def __call__(self, c: Context, /, *args: Any, **kwargs: Any) -> Any:
+        if not isinstance(c, FleetContext):
+            _refuse_context(self.name)
         files = {option: kwargs[option] for option in REPORTS if kwargs.get(option)}
         # In somebody's runbook, an option of such a name may mean anything.
         if not files or not self.body.__module__.startswith(f"{__package__}."):
@@ -203,6 +205,16 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
             )
 
 
+def _refuse_context(name: str) -> NoReturn:
+    # Not a `UsageError`: another executor would show it with a traceback.
+    error = UsageError(
+        f"{name} works on all hosts at once, and was called as a plain task",
+        hint="put `import overweave.cli.fabfile` into the fabfile, set no other `tasks.executor_class`, and "
+        "call it only from a `@cluster_task`",
+    )
+    raise Exit(message=called_as.for_stderr(f"overweave: {error}"), code=error.exit_code)
+
+
 def cluster_task(*args: Any, **kwargs: Any) -> Callable[..., Any]:
     """Like `fabric.task`, for a task that takes the whole fleet at once. Its first parameter is a
     `FleetContext`.
@@ -221,8 +233,8 @@ class FleetExecutor(Executor):  # type: ignore[misc]
 
     def expand_calls(self, calls: list[Any], apply_hosts: bool = True) -> list[Any]:
         names = tuple(comma_list(self.core[0].args.hosts.value or ""))
-        expanded: list[Any] = []
-        rest: list[Any] = []
+        # Fabric runs what follows -- on every host. With a cluster task, it belongs to the task.
+        expanded: list[Any] = [] if calls else super().expand_calls([], apply_hosts)
         for task in calls:
             call = Call(task=task) if isinstance(task, Task) else task
             if isinstance(call.task, ClusterTask):
@@ -233,12 +245,11 @@ class FleetExecutor(Executor):  # type: ignore[misc]
                     "remainder": getattr(self.core, "command", self.core.remainder),
                     "own_ssh_config": bool(self.core[0].args["ssh-config"].value),
                 }
+                expanded += self.expand_calls(call.pre, False) if call.pre else ()
                 expanded.append(call.clone(into=FleetCall, with_={"attributes": attributes}))
+                expanded += self.expand_calls(call.post, False) if call.post else ()
             else:
-                rest.append(call)
-        # Fabric runs what follows -- on every host. With a cluster task, it belongs to the task.
-        if rest or not expanded:
-            expanded += super().expand_calls(rest, apply_hosts)
+                expanded += super().expand_calls([call], apply_hosts)
         return expanded
 
     def execute(self, *tasks: Any) -> Any:

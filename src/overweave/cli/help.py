@@ -18,15 +18,16 @@ Rows = list[tuple[str, str]]
 
 
 def sections(tasks: Collection, names: Iterable[str], *, whole: bool = True) -> dict[Section, list[str]]:
-    """The tasks in each section: the featured ones first, and in the ``whole`` list the others by name."""
+    """The tasks in each section: the featured ones first, then the others by name. Without ``whole``, the
+    others are only the user's own."""
     found: dict[Section, list[str]] = {section: [] for section in Section}
     # A user's plain Fabric task has neither attribute, and Invoke lists its aliases after its name.
     listed = {name: tasks[name.split()[0]] for name in names}
     rank = {name: getattr(task, "featured", 0) for name, task in listed.items()}
     for name in sorted(rank, key=lambda name: (not rank[name], rank[name], name)):
-        if rank[name] or whole:
-            prefix = name.partition(".")[0]
-            found[PREFIXES.get(prefix) or getattr(listed[name], "section", Section.OTHERS)].append(name)
+        section = PREFIXES.get(name.partition(".")[0]) or getattr(listed[name], "section", Section.OTHERS)
+        if rank[name] or whole or section is Section.OTHERS:
+            found[section].append(name)
     return {section: its for section, its in found.items() if its}
 
 

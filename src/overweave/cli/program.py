@@ -1,13 +1,15 @@
-"""The program `overweave`: Fabric's with our tasks, without a fabfile. `fab` in a checkout does the same."""
+"""The program `overweave`: Fabric's with our tasks, without a fabfile. `fab` does the same with one."""
 
 from __future__ import annotations
 
 import contextlib
+import getpass
 import inspect
 import os
 import shlex
 import signal
 import sys
+import warnings
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -21,20 +23,30 @@ from overweave import __version__
 from overweave.core.errors import OverweaveError, UsageError
 
 from . import cache_bytecode, called_as, completion, habits, help, typos
-from .collection import collect
-from .executor import FleetExecutor
+from .collection import RUNBOOK, collect, merge
+from .executor import ClusterTask, FleetExecutor
 from .find_runbooks import Broken
+
+SUDO = "prompt-for-sudo-password"
+CORE_HELP = {
+    "dry": "Change nothing: tasks of the fleet show plans, others echo commands.",
+    SUDO: "Ask once for the password of sudo on the hosts. Without a terminal, set FABRIC_SUDO_PASSWORD.",
+}
+OF_LOGINS = ("-H", "-i", "-S", "-t", "--prompt-for-")
+"""How the options begin that `--help` shows first."""
 
 
 class Program(Fab):  # type: ignore[misc]
     """Fabric's program. It also suggests the nearest word for a wrong one, completes hosts, and ends with
     the exit codes of docs/reference/exit-codes.md."""
 
+    adds_tasks = False
+    """Whether our tasks join those of the fabfile."""
+
     def core_args(self) -> list[Argument]:
         arguments: list[Argument] = super().core_args()
         for argument in arguments:
-            if argument.name == "dry":
-                argument.help = "Change nothing: tasks of the fleet show plans, others echo commands."
+            argument.help = CORE_HELP.get(str(argument.name)) or argument.help
         return arguments
 
     def print_version(self) -> None:
@@ -55,7 +67,15 @@ class Program(Fab):  # type: ignore[misc]
         raise Exit
 
     def print_help(self) -> None:
-        super().print_help()
+        print(f"Usage: {self.binary} [--core-opts] TASK [--options]\n")
+        rows = self.initial_context.help_tuples()
+        first = [row for start in OF_LOGINS for row in rows if row[0].startswith(start)]
+        for title, its in (
+            ("Hosts and logins", first),
+            ("Other options", [r for r in rows if r not in first]),
+        ):
+            print(f"{title}:\n")
+            self.print_columns(its)
         print(f"`{self.binary} --list` shows all tasks, `{self.binary} help TASK` explains one.")
 
     def list_flat(self) -> None:
@@ -69,9 +89,13 @@ class Program(Fab):  # type: ignore[misc]
                 print(f"{title}:\n")
                 self.print_columns([(name, summaries[name]) for name in names])
             else:
-                print(f"{title}:", *(f"  {name:18} {summaries[name]}" for name in names), "", sep="\n")
+                lines = (f"  {name:18} {summaries[name] or ''}".rstrip() for name in names)
+                print(f"{title}:", *lines, "", sep="\n")
 
     def print_task_help(self, name: str) -> None:
+        if name in self._plain_tasks():
+            super().print_task_help(name)
+            return
         task = self.parser.contexts[name]
         print(f"Usage: {self.binary} [--core-opts] {' '.join(help.words(task))} [--options]\n")
         docstring = called_as.own(inspect.getdoc(self.collection[name]) or "")
@@ -88,8 +112,15 @@ class Program(Fab):  # type: ignore[misc]
             super().create_config()
 
     def update_config(self) -> None:
-        with _readable():
-            super().update_config()
+        # Invoke's prompt names a key of its configuration.
+        asks = self.args[SUDO].value
+        self.args[SUDO].set_value(False, cast=False)
+        with _passwords():
+            password = getpass.getpass("Password for sudo on the hosts: ") if asks else None
+            with _readable():
+                super().update_config()
+        if asks:
+            self.config.sudo.password = password
 
     def parse_core(self, argv: list[str] | None) -> None:
         with self._explained():
@@ -98,13 +129,30 @@ class Program(Fab):  # type: ignore[misc]
 
     def parse_tasks(self) -> None:
         self.core.command = _command(self.argv)
-        typed, tasks = self.core.unparsed, self.collection.task_names
-        topic = habits.help_topic(typed, tasks)
+        if self.adds_tasks:
+            # With `auto_dash_names: false`, users type our tasks with underscores.
+            words = [word.replace("_", "-") for word in self.argv[1:]]
+            merge(collect(Path(self.collection.loaded_from), words), self.collection)
+        typed, plain = self.core.unparsed, self._plain_tasks()
+        tasks = {*self.collection.task_names, *plain}
+        topic = habits.help_topic(typed, tasks, plain)
         if topic:
             self.args.help.set_value(topic, cast=False)
-        self.core.unparsed = [] if topic is not None else habits.usual(typed, tasks)
+        elif topic is not None:
+            # `help` must not run the fabfile's default task.
+            self.collection.default = None
+        self.core.unparsed = [] if topic is not None else habits.usual(typed, tasks, plain)
         with self._explained():
             super().parse_tasks()
+
+    def _plain_tasks(self) -> set[str]:
+        """The names and aliases of a fabfile's own tasks, which keep Fabric's rules for their options."""
+        return {
+            word
+            for name, aliases in self.collection.task_names.items()
+            if not isinstance(self.collection[name], ClusterTask) and not name.startswith(f"{RUNBOOK}.")
+            for word in (name, *aliases)
+        }
 
     def parse_cleanup(self) -> None:
         if self.args.complete.value:
@@ -168,16 +216,35 @@ def _readable() -> Iterator[None]:
         raise _ended(typos.unreadable(e)) from None
 
 
+@contextlib.contextmanager
+def _passwords() -> Iterator[None]:
+    """Without a terminal, getpass reads a line of standard input, and warns of an echo that a pipe lacks."""
+    try:
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore", getpass.GetPassWarning)
+            yield
+    except EOFError:
+        print(file=sys.stderr)
+        error = UsageError(
+            "no password was given",
+            hint="run the command in a terminal; without one, set FABRIC_SUDO_PASSWORD in the environment "
+            "for sudo, and load keys into ssh-agent",
+        )
+        raise _ended(error) from None
+
+
 def _ended(error: UsageError) -> Exit:
     return Exit(message=called_as.for_stderr(f"overweave: {error}"), code=error.exit_code)
 
 
-def adopt(program: Fab) -> None:
-    """Make the stock `fab` read the rest of its command line like our program.
+def adopt(program: Fab, *, add_tasks: bool = False) -> None:
+    """Make the stock `fab` read the rest of its command line, and run tasks, like our program.
 
     Fabric creates its program before it looks for a fabfile, and offers no other way in.
     """
     program.__class__ = Program
+    program.executor_class = FleetExecutor
+    program.adds_tasks |= add_tasks
 
 
 def main() -> None:

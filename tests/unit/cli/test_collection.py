@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from invoke.context import Context
+from tests.unit.cli.test_options import CONTEXT
 
 from overweave.cli import catalogue, runbook
 from overweave.cli.collection import catalogue_text, collect
@@ -34,7 +34,7 @@ def test_listed_tasks_look_like_the_real_ones():
 
 
 def test_a_listed_task_that_is_called_runs_the_real_one(capsys):
-    collect(ROOT, [])["inventory-schema"](Context())
+    collect(ROOT, [])["inventory-schema"](CONTEXT)
     assert '"hosts"' in capsys.readouterr().out
 
 

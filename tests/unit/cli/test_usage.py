@@ -71,7 +71,8 @@ def test_the_bare_command_fits_one_screen_and_the_list_has_the_rest(program):
     assert names(whole) == set(collect(ROOT).task_names)
 
 
-def test_general_help_says_where_the_tasks_are():
+def test_general_help_begins_with_the_hosts_and_says_where_the_tasks_are():
+    assert run("--help")[1].partition("\n\n")[2].startswith("Hosts and logins:\n\n  -H STRING")
     assert run("--help")[1].endswith(
         "\n`overweave --list` shows all tasks, `overweave help TASK` explains one.\n"
     )
