@@ -47,7 +47,7 @@ Put a module into `playbooks/`, in the folder where you run `overweave`:
 - `runbook.prove(c, inventory)` stops the runbook if the overlay is red.
 - A parameter `dry_run` gives your task `--dry-run`.
 - A broken module fails only its own task. Files that define no Overweave task are never run.'''
-FOR_A_STORE = re.compile(r"store|quorum|secrets")
+FOR_A_STORE = re.compile(r"store|quorum")
 """Matches the names of the runbooks that need a cluster store."""
 PARAGRAPH = re.compile(r"(When|Before|What it does|Where it stops|How to undo): ")
 EXAMPLE = re.compile(r"^ *Example: \w+ (.*)$", re.MULTILINE)

@@ -147,6 +147,18 @@ def test_its_certificates_and_tokens_are_made_anew_and_no_engine_restarts(swarm)
     assert swarm.pids() == before
 
 
+@pytest.mark.long
+@on_both
+def test_the_runbook_for_secrets_replaces_its_tokens_and_its_ca(swarm):
+    def secrets():
+        token = swarm.do("host1", "docker swarm join-token -q worker")
+        return {swarm.do("host1", "docker swarm ca"), token.rpartition("-")[2]}
+
+    old = secrets()
+    assert GREEN in swarm.fab("runbook.rotate-secrets").ok().out
+    assert secrets().isdisjoint(old)
+
+
 @on_both
 def test_a_manager_that_is_locked_is_told_and_opened(swarm):
     locks = swarm.wanted() | {"backend": "swarm", "store": {}, "swarm": {"autolock": True}}

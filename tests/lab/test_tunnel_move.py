@@ -13,7 +13,7 @@ import pytest
 from tests.lab import drill
 from tests.lab.bed import GREEN, NET, NOTHING_TO_DO, SLOT, bed_of, changes, differences, fresh
 from tests.lab.counter import SERVER, counting
-from tests.lab.marks import on_both
+from tests.lab.marks import on_both, on_current
 from tests.lab.test_tunnel import CLEAR, packages
 
 from overweave.lab import Lab
@@ -79,6 +79,22 @@ def test_in_and_out_under_a_counter_with_new_keys_and_faults_in_between(deployed
             assert GREEN in bed.fab("leave-tunnel", "--yes", "--batch", "100%").ok().out
         assert changes(before, bed.state()) == []
         assert ways(bed) == had
+
+
+@pytest.mark.long
+@on_current
+def test_red_services_after_a_move_do_not_blame_the_tunnels_guard(deployed):
+    bed = deployed
+    bed.deploy("--encrypt", "--batch", "100%").ok()
+    rule = "DOCKER-USER -p tcp -i overweave0 -j DROP"
+    bed.undo += [
+        lambda: bed.fab("leave-tunnel", "--yes").ok(),
+        lambda: bed.do("host2", f"iptables -D {rule}"),
+    ]
+    bed.do("host2", f"iptables -I {rule}")
+    ran = bed.fab("prove-services")
+    assert (ran.status, "\ncause: " in ran.out) == (1, True), ran
+    assert "tunnel_only" not in ran.out
 
 
 @pytest.mark.long

@@ -13,7 +13,7 @@ from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
-from overweave.core.model import CONSUL, ETCD, SWARM, TITLES, Fleet
+from overweave.core.model import AUTO, CONSUL, ETCD, SWARM, TITLES, Fleet
 from overweave.core.protocols import Progress
 from overweave.overlay.preflight.engine import forbidding_swarm
 from overweave.remote.facts.engine import Engine
@@ -63,6 +63,17 @@ def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, s
         more = f", and {len(without) - 1} more" if len(without) > 1 else ""
         return SWARM, f"{name} has {why}{more}"
     return kinds[0], "no backend fits all engines"
+
+
+def without_restart(wanted: Fleet, hosts: Mapping[str, HostFacts]) -> str:
+    """A sentence for a user who has left the choice to ``auto``, and gets a new store where a swarm would
+    work, too. "" for all others."""
+    if wanted.backend != AUTO or wanted.store.external or wanted.store.decided:
+        return ""
+    able = [_ability(host) for host in hosts.values()]
+    is_open = all(SWARM not in host.cannot and not host.uses for host in able)
+    has_store = any(all(kind not in host.cannot for host in able) for kind in TITLES)
+    return "With `--backend swarm`, no engine restarts." if able and is_open and has_store else ""
 
 
 def no_store(engine: Engine, kind: str) -> str:

@@ -109,7 +109,11 @@ def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], Non
         if plan:
             text.console(stderr=stderr).print(text.plan(plan, session.fleet.names))
         if question := restarts.question(plan):
-            confirm(question, yes=yes)
+            # Imported late: only a deployment with a store asks.
+            from overweave.backends.choice import without_restart
+
+            otherwise = without_restart(session.wanted, session.found.hosts)
+            confirm(f"{question} {otherwise}".rstrip(), yes=yes)
 
     return ask
 

@@ -53,6 +53,7 @@ if TYPE_CHECKING:
         rotate_unlock_key,
         swarm_unlock_key,
         unlock_swarm,
+        uses_swarm,
     )
     from .trace import trace
     from .tunnel import leave_tunnel, rotate_tunnel_keys
@@ -66,7 +67,7 @@ _HELPERS = {
     "session": ("Progress", "confirm", "session"),
     "status": ("wait_for_engines",),
     "store_servers": ("recover_quorum",),
-    "swarm": ("recover_swarm",),
+    "swarm": ("recover_swarm", "uses_swarm"),
 }
 """The modules of the names that are no tasks."""
 

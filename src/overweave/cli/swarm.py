@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from overweave.backends.swarm import lost_quorum, managers
+from overweave.backends.swarm.backend import BACKEND
 from overweave.backends.swarm.gather import gather_for_swarm
 from overweave.backends.swarm.replace_address import COST, carry_out, make_plan
 from overweave.backends.swarm.rotate import join_tokens
@@ -12,6 +13,7 @@ from overweave.cli.report import data
 from overweave.core.errors import UsageError
 from overweave.core.model import ALL_AT_ONCE
 from overweave.overlay import changes, deploy
+from overweave.overlay.backend import backend_of
 from overweave.overlay.gather import gather_facts
 from overweave.remote.apply.run import apply
 from overweave.remote.steps import some
@@ -21,7 +23,7 @@ from .engines import end_recovery
 from .executor import FleetContext, Section, cluster_task
 from .options import CHANGING_NETWORK, HOSTS, ROTATING, Options, of_runbook
 from .runner import start
-from .session import confirm
+from .session import confirm, open_session
 from .store_secrets import new_file, read_secret, renew, write_secret
 
 
@@ -110,6 +112,12 @@ def replace_address(c: FleetContext, host: str, options: Options = CHANGING_NETW
         question = f"{host} leaves the swarm and joins it again: {COST}."
         if run.approves(plan, question, run.text_of(plan), data.plan(plan)):
             overlay.conclude_change(run, plan, carry_out(run.session, plan))
+
+
+def uses_swarm(c: FleetContext, inventory: str | None = None) -> bool:
+    """Whether the overlay runs in a swarm, and not with a cluster store."""
+    with open_session(c, inventory) as session:
+        return backend_of(gather_facts(session).fleet) is BACKEND
 
 
 def recover_swarm(

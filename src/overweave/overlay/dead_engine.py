@@ -12,7 +12,7 @@ from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.journal import DOCKER_20_10_AGAIN, OTHER_REMEDIES, RAFT_DAMAGED, START_AGAIN, causes
+from overweave.remote.journal import DOCKER_20_10_AGAIN, RAFT_DAMAGED, START_AGAIN, causes
 
 
 def last_words(host: HostFacts) -> str:
@@ -46,7 +46,11 @@ def after_an_upgrade(facts: FleetFacts, host: HostFacts) -> str:
     if not backend_of(facts.fleet).checks.can_migrate(facts.fleet) or all(map(lacks_a_store, engines)):
         anew = "`fab destroy-overlay`, then `fab deploy-overlay --backend swarm`"
         return f"{DOCKER_20_10_AGAIN}; if you can't, recreate the overlay in a swarm: {anew}"
-    return f"{DOCKER_20_10_AGAIN}; {OTHER_REMEDIES}"
+    return (
+        f"{DOCKER_20_10_AGAIN}; if you can't, and it runs no Consul server: delete "
+        "/etc/systemd/system/docker.service.d/*-overweave.conf there, `systemctl daemon-reload`, start the "
+        f"engine as above, `fab migrate` the other hosts with -H, then `fab add-host {host.name}`"
+    )
 
 
 def _for_raft_log(facts: FleetFacts, host: HostFacts, then: str) -> str:

@@ -93,7 +93,6 @@ DOCKER_20_10_AGAIN = (
     "install Docker 20.10 again on the host, then `systemctl reset-failed docker; systemctl start docker`"
 )
 """The remedy that keeps everything after an upgrade to an engine without a cluster store."""
-OTHER_REMEDIES = "if you can't, run `fab destroy-overlay`, then `fab deploy-overlay --backend swarm`"
 
 START_AGAIN = "systemctl reset-failed docker docker.socket; systemctl start docker"
 CRASHED = "the engine crashed"
@@ -120,7 +119,7 @@ SIGNATURES = (
     Signature(
         r"unknown flag: --cluster-(?:store|advertise)\b",
         "this engine has no cluster store: Docker removed it after 20.10",
-        f"{DOCKER_20_10_AGAIN}; {OTHER_REMEDIES}",
+        f"{DOCKER_20_10_AGAIN}; if you can't, `fab doctor` shows how to move to a swarm",
         over=STARTED,
     ),
     Signature(

@@ -8,7 +8,7 @@ import pytest
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import begun, deployed
 
-from overweave.backends.choice import abilities, choose_backend, no_store
+from overweave.backends.choice import abilities, choose_backend, no_store, without_restart
 from overweave.inventory.load import parse_fleet
 from overweave.overlay.backend import with_backend
 
@@ -250,3 +250,21 @@ def test_an_engine_that_is_down_and_was_deployed_without_flags_was_in_a_swarm():
         "swarm",
         "host1, whose engine is down, was deployed in a swarm",
     )
+
+
+@pytest.mark.parametrize(
+    ("changes", "inventory", "advised"),
+    [
+        ({}, {}, True),
+        ({"host2": DEBIAN_12}, {}, True),
+        ({}, {"backend": "consul"}, False),
+        ({"host2": FLAGS}, {}, False),
+        ({"host2": OLD}, {}, False),
+        ({"host2": NEW}, {}, False),
+        ({"host2": {"live_restore": True}}, {}, False),
+    ],
+)
+def test_a_swarm_is_advised_where_auto_would_restart_engines_for_a_new_store(changes, inventory, advised):
+    machines = undecided(site(changes=changes, **inventory))
+    said = without_restart(wanted(machines), facts(machines))
+    assert said == "With `--backend swarm`, no engine restarts." * advised

@@ -10,12 +10,16 @@ from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 from typing import Any
 
 from overweave.core.command import Result, query
-from overweave.core.errors import CommandFailed
+from overweave.core.errors import CommandFailed, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6
 
 from .parsing import ipv4, objects, text, text_at, whole
 from .question import asks
+
+OLDEST = "4.17"
+"""The first iproute2 that prints routes, neighbours and FDB entries as JSON."""
+TEXT_ROUTE = re.compile(r"(?:default|[0-9./]{7,18}) (?:via|dev|proto) ")
 
 
 @frozen
@@ -74,12 +78,19 @@ class Interfaces:
     query("ip", "-json", "-6", "address", "show", "scope", "global"),
 )
 def question(*results: Result) -> Interfaces:
-    """Raises `CommandFailed` if iproute2 is missing or too old for JSON (before 4.13)."""
+    """Raises `CommandFailed` if iproute2 is missing, and `OverweaveError` if it is too old for JSON."""
+    # iproute2 4.11 refuses the option. 4.15 takes it, and still prints routes as text.
+    if '"-json" is unknown' in results[0].stderr + results[1].stderr or TEXT_ROUTE.match(results[1].stdout):
+        raise OverweaveError(
+            f"its `ip` prints no JSON: Overweave needs iproute2 {OLDEST} or later",
+            hint="upgrade the host's system: CentOS 7 and Ubuntu 18.04 are too old; RHEL 8, Ubuntu 20.04 and "
+            "Debian 10 are new enough",
+        )
     # A kernel without IPv6 may fail the last query.
     for result in results[:2]:
         if not result.ok:
             raise CommandFailed(
-                str(result.command), result.status, result.output, hint="install iproute2 4.13 or later"
+                str(result.command), result.status, result.output, hint="install iproute2 (`iproute` on RHEL)"
             )
     try:
         links, routes, links6 = (json.loads((r.stdout if r.ok else "") or "[]") for r in results)

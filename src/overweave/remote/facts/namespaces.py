@@ -160,7 +160,7 @@ def all_of_host(result: Result, mark: str, host: str) -> dict[str, Namespace]:
         raise OverweaveError(
             f"its network namespaces could not be inspected: {said}",
             host=host,
-            hint="is iproute2 4.13 or later there, and nsenter?",
+            hint="is iproute2 4.17 or later there, and nsenter?",
         )
     return by_name
 

@@ -52,7 +52,9 @@ AGAIN = "install Docker 20.10 again on the host, then `systemctl reset-failed do
     [
         (
             ["host2"],
-            f"{AGAIN}; if you can't, run `fab destroy-overlay`, then `fab deploy-overlay --backend swarm`",
+            f"{AGAIN}; if you can't, and it runs no Consul server: delete "
+            "/etc/systemd/system/docker.service.d/*-overweave.conf there, `systemctl daemon-reload`, "
+            "start the engine as above, `fab migrate` the other hosts with -H, then `fab add-host host2`",
         ),
         (
             ["host1", "host2", "host3"],

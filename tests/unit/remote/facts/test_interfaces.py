@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from overweave.core.command import Result
-from overweave.core.errors import CommandFailed
+from overweave.core.errors import OverweaveError
 from overweave.remote.facts.interfaces import Interface, Route, question
 
 CAPTURED = Path(__file__).parent / "captured"
@@ -83,19 +83,25 @@ def test_nothing_at_all_is_no_interfaces():
     assert parsed("", "") == parsed("[]", "[]")
 
 
-@pytest.mark.parametrize("failing", [0, 1])
-def test_an_iproute2_that_knows_no_json_is_refused(failing):
-    results = [Result(q, 0, "[]", "") for q in question.queries]
-    results[failing] = Result(
-        question.queries[failing], 255, "", 'Option "-json" is unknown, try "ip -help".\n'
-    )
-    with pytest.raises(CommandFailed) as caught:
-        question.parse(results)
-    assert str(caught.value) == (
-        f"`ip -json -4 {('address', 'route')[failing]} show` ended with exit code 255:\n"
-        '    Option "-json" is unknown, try "ip -help".\n'
-        "  -> install iproute2 4.13 or later"
-    )
+UNKNOWN = (255, "", 'Option "-json" is unknown, try "ip -help".\n')
+TOO_OLD = "its `ip` prints no JSON: Overweave needs iproute2 4.17 or later\n  -> upgrade the host's system"
+
+
+@pytest.mark.parametrize(
+    ("addresses", "routes", "said"),
+    [
+        (UNKNOWN, UNKNOWN, TOO_OLD),
+        ((0, "[]", ""), (0, "default via 10.0.0.1 dev eth0 proto dhcp \n", ""), TOO_OLD),
+        ((0, "[]", ""), (0, "10.0.0.0/24 dev eth0 proto kernel scope link \n", ""), TOO_OLD),
+        ((127, "", "sh: ip: not found"), (127, "", ""), "ip: not found\n  -> install iproute2"),
+    ],
+    ids=["4.11", "4.15", "4.15 without a default route", "missing"],
+)
+def test_an_iproute2_that_prints_no_json_is_refused(addresses, routes, said):
+    answers = zip(question.queries, (addresses, routes, addresses), strict=True)
+    with pytest.raises(OverweaveError) as caught:
+        question.parse([Result(query, *answer) for query, answer in answers])
+    assert said in str(caught.value)
 
 
 KEYS = st.sampled_from(

@@ -112,7 +112,7 @@ def test_a_host_whose_namespaces_could_not_be_looked_at_is_an_error_and_not_one_
     ) as caught:
         live.gather_overlay(Blind(host(tmp_path), status, parts))
     assert str(caught.value).startswith("h: its network namespaces could not be inspected: ip: not found\n")
-    assert caught.value.hint == "is iproute2 4.13 or later there, and nsenter?"
+    assert caught.value.hint == "is iproute2 4.17 or later there, and nsenter?"
 
 
 class Blind:

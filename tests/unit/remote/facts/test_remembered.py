@@ -155,7 +155,7 @@ def test_namespaces_that_can_not_be_looked_at_are_an_error(status, parts):
         remembered.gather_remembered(Told(*parts, status=status), FACTS)
     assert str(caught.value) == (
         "h: its network namespaces could not be inspected: ip: not found\n"
-        "  -> is iproute2 4.13 or later there, and nsenter?"
+        "  -> is iproute2 4.17 or later there, and nsenter?"
     )
 
 
