@@ -40,6 +40,9 @@ underlay:                     # encrypts all traffic between the hosts; short fo
   port: 51820                 # UDP
   subnet: 10.213.0.0/24       # for the hosts' tunnel addresses; default: a free range
 
+open_firewall: true           # as --open-firewall: docs/security.md. With `false`, the hosts' firewalls stay as they
+                              # are; without the key, a fleet that has such rules keeps them up to date
+
 monitor:                      # keeps probing on each host: docs/monitoring.md. Short form: `monitor: true`.
                               # `monitor: false` removes it; without the key, hosts keep the one that they have
   listen: 127.0.0.1:9789      # of the metrics: an address, a port, or both; `own` is each host's own address

@@ -39,6 +39,7 @@ def fleet(
     install_docker: bool = False,
     monitor: bool = False,
     no_monitor: bool = False,
+    open_firewall: bool = False,
     without: str = "",
 ) -> Fleet:
     """The fleet for a command.
@@ -78,7 +79,9 @@ def fleet(
             hint="leave the option out, or change `store: kind:`",
         )
     chosen = replace(chosen, network=replace(chosen.network, **changes), backend=backend or chosen.backend)
-    chosen = replace(chosen, install_docker=install_docker)
+    chosen = replace(
+        chosen, install_docker=install_docker, open_firewall=open_firewall or chosen.open_firewall
+    )
     build.refuse_encrypted(chosen)
     if monitor and no_monitor:
         raise UsageError("--monitor and --no-monitor contradict each other", hint="give one of them")

@@ -30,7 +30,7 @@ from .overlay import end_with
 from .runner import Run, host_of, start
 from .session import Progress, refuse_alive
 
-ADDING = CHANGING_NETWORK.plus("install_docker")
+ADDING = CHANGING_NETWORK.plus("install_docker", "open_firewall")
 
 
 @cluster_task(
@@ -57,6 +57,7 @@ def add_host(c: FleetContext, host: str, options: Options = ADDING) -> None:
         may_be_lab=not c.own_ssh_config,
         network=options.network,
         install_docker=options.install_docker,
+        open_firewall=options.open_firewall,
     )
     missing = [name for name in names if name not in wanted.names]
     if missing or not names:

@@ -37,6 +37,7 @@ WANTED = {
     "install-docker": "install Docker with the package manager on hosts that have no engine; it stays",
     "monitor": "leave a monitor on each host, which keeps probing and serves metrics for Prometheus",
     "no-monitor": "remove the hosts' monitors",
+    "open-firewall": "add the rules that the fleet needs to each host's firewall, and keep them up to date",
     "backend": "consul, etcd, swarm, or auto for what all hosts support (default: auto)",
 }
 GONE = {"address": "the address that its engine advertised, if the other hosts don't know its name"}
@@ -89,6 +90,7 @@ class Options:
     monitor: bool = False
     no_monitor: bool = False
     replace_network: bool = False
+    open_firewall: bool = False
     dry_run: bool = False
     yes: bool = False
     json: str | None = None

@@ -29,7 +29,15 @@ from .runner import Run, start
 from .session import Progress, confirm, show
 
 PLANNING = CHECKING_NETWORK.plus(
-    "subnet", "mtu", "backend", "encrypt", "install_docker", "monitor", "no_monitor", "replace_network"
+    "subnet",
+    "mtu",
+    "backend",
+    "encrypt",
+    "install_docker",
+    "open_firewall",
+    "monitor",
+    "no_monitor",
+    "replace_network",
 )
 DEPLOYING = PLANNING.plus("dry_run", "yes", *PROOF)
 VALIDATING = CHECKING_NETWORK.plus(*PROOF)

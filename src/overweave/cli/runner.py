@@ -93,6 +93,7 @@ def start(c: FleetContext, options: Options, progress: Progress | None = None, *
         install_docker=options.install_docker,
         monitor=options.monitor,
         no_monitor=options.no_monitor,
+        open_firewall=options.open_firewall,
         **more,
     ) as session:
         yield Run(session, progress, options)
@@ -106,5 +107,6 @@ def host_of(c: FleetContext, options: Options, name: str) -> tuple[Fleet, Host |
         may_be_lab=not c.own_ssh_config,
         network=options.network,
         install_docker=options.install_docker,
+        open_firewall=options.open_firewall,
     )
     return wanted, fleet.find(wanted, name)

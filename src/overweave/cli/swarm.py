@@ -111,7 +111,7 @@ def replace_address(c: FleetContext, host: str, options: Options = CHANGING_NETW
         plan = make_plan(run.session, gather_facts(run.session), host)
         question = f"{host} leaves the swarm and joins it again: {COST}."
         if run.approves(plan, question, run.text_of(plan), data.plan(plan)):
-            overlay.conclude_change(run, plan, carry_out(run.session, plan))
+            overlay.conclude_change(run, plan, carry_out(run.session, plan, host))
 
 
 def uses_swarm(c: FleetContext, inventory: str | None = None) -> bool:

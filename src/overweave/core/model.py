@@ -304,7 +304,8 @@ class Fleet:
     """The hosts in their given order, and their wanted state. ``networks`` are those besides the overlay;
     None if the inventory has no such list. ``tunnel``: None for an overlay whose packets are not encrypted
     between the hosts. ``monitor``: None if nobody asks for one, and no host has one. ``install_docker``:
-    hosts without an engine get one."""
+    hosts without an engine get one. ``open_firewall``: the hosts' firewalls get the rules that the fleet
+    needs; None if nobody says so, and no host has any."""
 
     hosts: tuple[Host, ...]
     network: Network = field(default_factory=Network)
@@ -317,6 +318,7 @@ class Fleet:
     check: Check = field(default_factory=Check)
     monitor: Monitor | None = None
     install_docker: bool = False
+    open_firewall: bool | None = None
 
     @property
     def in_swarm(self) -> bool:

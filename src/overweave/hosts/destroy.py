@@ -17,6 +17,7 @@ from overweave.overlay.addresses import own_addresses
 from overweave.overlay.backend import backend_of
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.converge import converge
+from overweave.overlay.firewall import plans as firewall
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.leaving import answering
 from overweave.overlay.occupied import in_use
@@ -27,7 +28,7 @@ from overweave.remote.facts.docker_unit import DROP_IN, DROP_IN_FOLDER, FORMER_D
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.networks import gather_networks
 from overweave.remote.facts.parsing import ip
-from overweave.remote.steps import Plan, some
+from overweave.remote.steps import LeaveSwarm, Plan, RestartEngine, some
 
 from .membership import remove_traces
 
@@ -96,7 +97,18 @@ def _make_teardown(session: Session, facts: FleetFacts, *, alone: bool) -> Plan:
     leaving = python.left_by(facts, facts.fleet.names, plan)
     last = Plan(mtu_probing.remove(facts, leaving).stages + last.stages)
     first = monitor.remove(facts, leaving, "the deployment created it")
-    return Plan(first.stages + listed.stages + plan.stages + remove_unused(facts, plan).stages + last.stages)
+    parts = (first, listed, plan, remove_unused(facts, plan), _close_firewalls(facts, plan), last)
+    return Plan(tuple(stage for part in parts for stage in part.stages))
+
+
+def _close_firewalls(facts: FleetFacts, teardown: Plan) -> Plan:
+    """Engines that stay in the swarm or the store of the deployment, for other networks, keep the rules."""
+    hosts = [facts.hosts[name] for name in facts.fleet.names]
+    leaving = {step.host for step in teardown.steps if isinstance(step, LeaveSwarm | RestartEngine)}
+    staying = any(host.name not in leaving and (host.uses_store or host.member.there) for host in hosts)
+    if staying and not any(host.before and host.before.swarm for host in hosts):
+        return Plan()
+    return firewall.removal(facts, python.left_by(facts, facts.fleet.names, teardown))
 
 
 def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFacts]:

@@ -10,6 +10,8 @@ from overweave.core.model import Batch, Fleet
 from overweave.overlay import changes, monitor
 from overweave.overlay.addresses import underlay_addresses
 from overweave.overlay.backend import backend_of
+from overweave.overlay.firewall.plans import closing, opening
+from overweave.overlay.firewall.run import with_rules
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.network import existing_overlay, underlay_mtu
 from overweave.overlay.preflight.migration import under_way
@@ -54,13 +56,18 @@ def make_plan(session: Session, facts: FleetFacts, batch: Batch) -> Plan:
         refuse_without_network(session, facts)
     if known_inside(facts):
         refuse(_hidden(facts))
-    return Plan(tuple(stage for plan in _parts(facts, batch) for stage in plan.stages))
+    return Plan(tuple(stage for plan in _parts(session, facts, batch) for stage in plan.stages))
 
 
-def _parts(facts: FleetFacts, batch: Batch) -> tuple[Plan, ...]:
+def _parts(session: Session, facts: FleetFacts, batch: Batch) -> tuple[Plan, ...]:
     """To be applied one after the other: the move can be rolled back only while the tunnel is there."""
     monitors = monitor.readdress(facts, leaves_tunnel=True)
-    return move_out(facts, batch), monitors, remove(facts, facts.fleet.names)
+    parts = (move_out(facts, batch), monitors, remove(facts, facts.fleet.names))
+    if not facts.fleet.open_firewall:
+        return parts
+    then = with_rules(session, facts.with_fleet(replace(facts.fleet, tunnel=None)))
+    opened = opening(then)
+    return opened, *parts, closing(then, opened)
 
 
 def _hidden(facts: FleetFacts) -> list[Refused]:
@@ -98,7 +105,7 @@ def leave_tunnel(session: Session, facts: FleetFacts, batch: Batch, before: Befo
         if matrix.failed:
             return Plan(tuple(stages)), matrix
     facts = gather_facts(session) if stages else facts
-    for plan in filter(None, _parts(facts, batch)):
+    for plan in filter(None, _parts(session, facts, batch)):
         changes.apply_plan(session, plan)
         stages += plan.stages
     session = session.with_fleet(replace(session.fleet, tunnel=None))

@@ -18,6 +18,8 @@ from overweave.overlay import changes, deploy, monitor, mtu_probing, python
 from overweave.overlay.backend import backend_of
 from overweave.overlay.converge import converge
 from overweave.overlay.doctor import repair
+from overweave.overlay.firewall import plans as firewall
+from overweave.overlay.firewall.run import with_rules
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.leaving import WHY, gather_live
 from overweave.overlay.proof.matrix import Matrix
@@ -27,6 +29,7 @@ from overweave.overlay.tunnel import phases as tunnel
 from overweave.overlay.tunnel.connections import lost_address
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts import networks
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import Plan, Stage
 
@@ -83,7 +86,20 @@ def make_leave(
         mtu_probing.remove(live.facts, python.left_by(live.facts, (name,), plan)).stages + last.stages
     )
     first = monitor.forget(live.facts, name, address).stages + _remove_listed_networks(session, live, name)
-    return Plan(first + plan.stages + out_of_tunnel.stages + last.stages), address
+    plan = Plan(first + plan.stages + out_of_tunnel.stages + last.stages)
+    return _with_firewalls(session, live.facts, plan, name, address), address
+
+
+def _with_firewalls(session: Session, facts: FleetFacts, plan: Plan, name: str, *addresses: str) -> Plan:
+    """A host that takes over a role gets its rules first. In the end, no firewall knows the one that left."""
+    if facts.fleet.open_firewall:
+        staying = {*facts.fleet.names} - {name}
+        fleet = backend_of(facts.fleet).removal.roles_after(facts.fleet, plan).only(staying)
+        then = with_rules(session, facts.with_fleet(fleet))
+        opened = firewall.opening(then)
+        closed = firewall.closing(then, opened, gone=firewall.addresses_of(facts, name, addresses))
+        plan = Plan(opened.stages + plan.stages + closed.stages)
+    return Plan(plan.stages + firewall.removal(facts, {name} & facts.hosts.keys()).stages)
 
 
 def _remove_listed_networks(session: Session, live: Live, name: str) -> tuple[Stage, ...]:
@@ -106,9 +122,12 @@ def leave(session: Session, name: str, before: Before, *, disconnect: bool = Fal
 
 
 def make_forget(session: Session, name: str, host: Host | None, *, address: str = "") -> tuple[Plan, str]:
-    """As `remove_traces`, and the monitors stop asking for the host."""
+    """As `remove_traces`, and the monitors and the firewalls forget the host."""
     plan, address = remove_traces(session, name, host, address=address)
-    return Plan(plan.stages + monitor.forget(session.found, name, address).stages), address
+    plan = Plan(plan.stages + monitor.forget(session.found, name, address).stages)
+    return _with_firewalls(
+        session, session.found, plan, name, address, host.access.address if host else name
+    ), address
 
 
 def remove_traces(session: Session, name: str, host: Host | None, *, address: str = "") -> tuple[Plan, str]:

@@ -50,6 +50,7 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
         tunnel=model.Tunnel(wanted.underlay.port, wanted.underlay.subnet) if wanted.underlay else None,
         check=replace(build_check(wanted.check, tuple(wanted.hosts)), decided=True),
         monitor=build_monitor(wanted.monitor) if wanted.monitor else None,
+        open_firewall=wanted.open_firewall,
     )
     if wanted.networks is not None:
         fleet = replace(fleet, networks=wanted_networks(wanted.networks, fleet))

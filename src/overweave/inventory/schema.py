@@ -252,6 +252,7 @@ class GivenInventory(Model):
     underlay: Annotated[GivenTunnel, _Underlay] | None = None
     check: GivenCheck = GivenCheck()
     monitor: FlagOrMonitor | None = None
+    open_firewall: bool | None = None
 
 
 def schema() -> dict[str, Any]:

@@ -13,6 +13,7 @@ from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.core.parallel import meanwhile
 from overweave.core.wording import listed_first
 from overweave.overlay.preflight.checks import findings
+from overweave.overlay.preflight.firewall import with_option
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.proof_record import is_proven
 from overweave.remote.apply.fleet_context import Done
@@ -76,10 +77,21 @@ def deploy(
     # Imported late: a run with nothing to do would wait for sixty modules.
     from .changes import apply_plan, bring_back_anchors, proven_with_egress
 
+    def measure_again() -> Plan:
+        nonlocal facts, surveyed
+        checked, facts = preflight(session, replace_network=replace_network)
+        surveyed = facts
+        return make(facts, checked=checked)
+
     def carry_out(plan: Plan) -> None:
         before(plan)
+        opened = Done()
+        if facts.fleet.open_firewall:
+            from .firewall.run import newcomers, open_first
+
+            plan, opened = open_first(session, plan, measure_again, before, later=newcomers(facts))
         try:
-            applied = apply_plan(session, plan)
+            applied = apply_plan(session, plan, opened)
         except OverweaveError as e:
             bring_back_anchors(session, plan, e)
             raise
@@ -129,7 +141,7 @@ def preflight(session: Session, *, replace_network: bool = False) -> tuple[Prefl
         from .doctor.lower_layers import of_hanging_hosts
 
         problems += of_hanging_hosts(session, facts, besides=problems)
-    problems = folded(problems, relays_of(facts))
+    problems = with_option(folded(problems, relays_of(facts)), facts)
     return Preflight(session.fleet.names, tuple(problems), session.clock.monotonic() - started), facts
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TypeVar
 
 from overweave.core.errors import EngineSilent
@@ -40,6 +41,8 @@ def gather_facts(session: Session) -> FleetFacts:
         with session.turn():
             hosts = _gather_hosts(session)
     fleet = resolve_tunnel(with_backend(session.fleet, hosts, session.progress), hosts)
+    if fleet.open_firewall is None and any(host.openings for host in hosts.values()):
+        fleet = replace(fleet, open_firewall=True)
     session.continue_with(resolve_monitor(fleet, hosts))
     return session.remember(backend_of(session.fleet).gather(session, hosts))
 

@@ -45,6 +45,10 @@ def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
             session.progress("", "nothing arrives through the VPN: measuring again, after its next handshake")
             session.clock.pause(HANDSHAKE_SECONDS)
             facts = _with_paths(session, facts)
+    if facts.fleet.open_firewall:
+        from .firewall.findings import without_closed_paths
+
+        facts = without_closed_paths(facts)
     for line in explanations(facts):
         session.progress("", line)
     return replace(facts, docker_offers=offers())

@@ -54,7 +54,15 @@ def plan_deployment(
     plan = _around(overlay, facts, batch)
     refuse(refusals_about(plan, about) if about else ())
     first = Plan(python.install(facts, about or facts.fleet.names).stages + mtu_probing.install(facts).stages)
-    return _guard(Plan(first.stages + gateway_bridge.make_bridge_first(plan, facts).stages), facts)
+    plan = Plan(first.stages + gateway_bridge.make_bridge_first(plan, facts).stages)
+    if facts.fleet.open_firewall:
+        from .firewall.plans import closing, opening
+
+        opened = opening(facts)
+        # Hosts that are yet to get their roles and addresses may need all rules. The next plan closes them.
+        closed = Plan() if overlay or move.is_outside(facts) else closing(facts, opened)
+        plan = Plan(opened.stages + plan.stages + closed.stages)
+    return _guard(plan, facts)
 
 
 def _around(overlay: Plan, facts: FleetFacts, batch: Batch) -> Plan:

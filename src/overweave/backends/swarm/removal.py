@@ -103,7 +103,7 @@ class SwarmRemoval(Removal):
     def readdress(self, session: Session, name: str, before: Callable[[Plan], None]) -> tuple[Plan, Matrix]:
         plan = replace_address.make_plan(session, gather_facts(session), name)
         before(plan)
-        return plan, replace_address.carry_out(session, plan)
+        return plan, replace_address.carry_out(session, plan, name)
 
 
 def _await_down(session: Session, live: Live, name: str, address: str) -> Live:

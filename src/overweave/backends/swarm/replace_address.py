@@ -7,6 +7,8 @@ from dataclasses import replace
 from overweave.core.errors import OverweaveError, Refused, refuse
 from overweave.core.findings import refusals
 from overweave.overlay import changes, monitor
+from overweave.overlay.firewall.plans import closing, opening
+from overweave.overlay.firewall.run import open_first
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import gather_details
 from overweave.overlay.preflight import firewall, paths, tunnel
@@ -41,12 +43,16 @@ def make_plan(session: Session, facts: FleetFacts, name: str) -> Plan:
         note = rejoin.make_note(facts, name, gather_connections(session.hosts[name], facts.engines[name]))
     # A host that has left must be able to come back.
     then = gather_details(session, rejoin.as_left(facts, name))
-    refuse(refusals([f for check in (firewall.rules, paths.paths, tunnel.reachability) for f in check(then)]))
+    problems = [f for check in (firewall.rules, paths.paths, tunnel.reachability) for f in check(then)]
+    refuse(refusals(firewall.with_option(problems, then) if facts.fleet.open_firewall else problems))
     plan = rejoin.rejoin(replace(facts, survey=then.survey), name, note)
-    return Plan(plan.stages + monitor.readdress(then).stages)
+    opened = opening(then)
+    parts = (opened, plan, monitor.readdress(then), closing(then, opened, gone=[host.advertised]))
+    return Plan(tuple(stage for part in parts for stage in part.stages))
 
 
-def carry_out(session: Session, plan: Plan) -> Matrix:
+def carry_out(session: Session, plan: Plan, name: str) -> Matrix:
+    plan, _ = open_first(session, plan, lambda: make_plan(session, gather_facts(session), name))
     try:
         changes.apply_plan(session, plan)
     except OverweaveError as e:

@@ -14,6 +14,8 @@ from overweave.core.frozen import frozen
 from overweave.core.model import CONSUL, SWARM
 from overweave.overlay import changes
 from overweave.overlay.converge import converge
+from overweave.overlay.firewall.findings import once_opened
+from overweave.overlay.firewall.plans import closing, opening
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import gather_details
 from overweave.overlay.preflight.checks import findings
@@ -59,9 +61,10 @@ def make_migration(session: Session, to: str) -> Migration:
     if to == CONSUL:
         refuse(refusals_for_losses(site, ask_managers(session, filter(site.joined, site.fleet.names))))
         return Migration(to, (), to_store(site))
-    problems = _check(session, site)
+    problems, opened = _check(session, site)
     refuse(refusals(problems))
-    return Migration(to, tuple(problems), _turns_to_swarm(site))
+    first = (Turn("", opened),) if opened else ()
+    return Migration(to, tuple(problems), (*first, *_turns_to_swarm(site)))
 
 
 def apply_migration(session: Session, migration: Migration, before: Callable[[Turn], None]) -> Matrix | None:
@@ -111,17 +114,23 @@ def make_finish(session: Session) -> Plan:
 
 def finish_migration(session: Session, plan: Plan) -> Matrix:
     changes.apply_plan(session, plan)
+    if session.fleet.open_firewall:
+        facts = gather_facts(_among(session, SWARM, session.fleet.names))
+        changes.apply_plan(session, closing(facts, Plan()))
     return _prove(session, SWARM, session.fleet.names)
 
 
-def _check(session: Session, site: Site) -> list[Finding]:
-    problems = migration_preflight.findings(site)
+def _check(session: Session, site: Site) -> tuple[list[Finding], Plan]:
+    """The findings, and the plan that opens the firewalls for the swarm."""
+    problems, opened = migration_preflight.findings(site), Plan()
     if any(map(site.has_flags, site.fleet.names)) and not refusals(problems):
         hosts = tuple(replace(host, manager=host.name in site.managers) for host in site.fleet.hosts)
         wanted = replace(site.fleet, backend=SWARM, hosts=hosts)
         facts = gather_details(session.with_fleet(wanted), site.facts.with_fleet(wanted))
-        problems += [finding for finding in findings(facts) if finding.check.startswith(BETWEEN)]
-    return problems
+        between = [finding for finding in findings(facts) if finding.check.startswith(BETWEEN)]
+        problems += once_opened(between, facts) if wanted.open_firewall else between
+        opened = opening(facts)
+    return problems, opened
 
 
 def _turns_to_swarm(site: Site) -> tuple[Turn, ...]:

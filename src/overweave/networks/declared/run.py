@@ -14,6 +14,7 @@ from overweave.overlay import changes
 from overweave.overlay import validate as overlay_validate
 from overweave.overlay.backend import backend_of
 from overweave.overlay.converge import converge
+from overweave.overlay.firewall.plans import opening
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import Matrix
@@ -83,7 +84,9 @@ def decide(session: Session, observed: Observed, *, replaces: bool) -> tuple[Rec
     about_hosts = list(findings(observed.facts, observed.parents))
     closed = _refuse_closed_nodes(observed.facts, reconciliation.plan)
     refused = (*reconciliation.refused, *refusals(about_hosts), *closed)
-    return replace(reconciliation, refused=refused), about_hosts
+    # An encrypted network needs ESP.
+    plan = Plan(opening(observed.facts).stages + reconciliation.plan.stages)
+    return replace(reconciliation, plan=plan, refused=refused), about_hosts
 
 
 def _refuse_closed_nodes(facts: FleetFacts, plan: Plan) -> list[Refused]:

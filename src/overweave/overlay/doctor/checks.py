@@ -11,6 +11,7 @@ from overweave.remote.facts.live import Live
 
 from . import containers, endpoints, engines, forwarding, from_preflight, leftovers, monitors, tunnel
 from .fault import Fault
+from .firewall import with_missing_rules
 from .places import Places, find
 
 Check = Callable[[Live, Places], Iterable[Fault]]
@@ -43,4 +44,4 @@ def faults(live: Live) -> list[Fault]:
     places = find(live)
     checks = merged(CHECKS, backend_of(live.fleet).checks.doctor())
     all_faults = [fault for check in (*OF_A_TUNNEL, *checks) for fault in check(live, places)]
-    return sorted(all_faults, key=lambda fault: rank(fault.finding))
+    return sorted(with_missing_rules(all_faults, live), key=lambda fault: rank(fault.finding))

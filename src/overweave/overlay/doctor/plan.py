@@ -31,6 +31,7 @@ from overweave.remote.steps import (
     UnlockSwarm,
     make_plan,
 )
+from overweave.remote.steps.firewall import ChangeFirewall
 from overweave.remote.steps.monitor import StartMonitor
 
 from .endpoints import holding
@@ -59,6 +60,8 @@ def plan_repair(
         if not (isinstance(step, DisconnectEndpoint) and step.asks and step.gone not in gone)
         and _interrupted_by(step) not in stopped
     ]
+    if rules := _of_kind(steps, ChangeFirewall, lambda s: s.host):
+        return make_plan(Stage("firewall", rules))
     if tunnels := _of_kind(steps, InstallTunnel, lambda s: s.host):
         # Without its tunnel, all else on a host looks broken, and may be sound.
         return make_plan(Stage("tunnels", tunnels))

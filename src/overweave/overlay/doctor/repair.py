@@ -26,6 +26,7 @@ from overweave.remote.steps import (
     Step,
     make_plan,
 )
+from overweave.remote.steps.firewall import ChangeFirewall
 
 from .examine import examine
 from .fault import Checkup
@@ -101,7 +102,7 @@ def repair(
     def act(plan: Plan, done: Done) -> None:
         _, interrupting = by_interruption(plan)
         apply(plan, context, done, go_on=not interrupting)
-        if any(isinstance(step, InstallTunnel) for step in plan.steps):
+        if any(isinstance(step, InstallTunnel | ChangeFirewall) for step in plan.steps):
             # They do so by themselves. Until then, they look as if they had to restart.
             session.progress("", "waiting until the engines have found each other")
             await_engines(session, SWARM_SETTLE_SECONDS)

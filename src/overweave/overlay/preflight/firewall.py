@@ -19,8 +19,8 @@ from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.tunnel import INTERFACE
-from overweave.remote.firewall.evaluate import Dropped, address_ranges, drops
-from overweave.remote.firewall.remedy import describe_rule, remedy
+from overweave.remote.firewall.evaluate import Dropped, address_ranges, drops, samples
+from overweave.remote.firewall.remedy import describe_rule, remedy, with_comment
 from overweave.remote.firewall.rules import Address, Packet, RuleAction, Tool
 
 from .engine import writes_no_rules
@@ -30,6 +30,22 @@ from .needed_ports import GOSSIP, needs_by_host, peer_need, vxlan_udp_port
 
 MANY = 10
 """The most findings about rules for one host, which may drop everything in a thousand ways."""
+OF_RULES = frozenset({"firewall.input", "firewall.output", "firewall.relay", "tunnel.firewall"})
+"""The checks that find a rule which drops needed packets."""
+
+
+def with_option(problems: Iterable[Finding], facts: FleetFacts) -> list[Finding]:
+    """With `--open-firewall`, the findings but for those that it will end. Else their commands name it."""
+    if facts.fleet.open_firewall:
+        from overweave.overlay.firewall.findings import once_opened
+
+        return once_opened(problems, facts)
+    return [
+        replace(finding, fix=with_comment(finding.fix, "or use --open-firewall"))
+        if finding.check in OF_RULES and finding.severity is Severity.ERROR
+        else finding
+        for finding in problems
+    ]
 
 
 def rules(facts: FleetFacts) -> list[Finding]:
@@ -108,13 +124,14 @@ def _judge_rules(facts: FleetFacts) -> Iterator[_Verdict]:
 
 
 def _judge_plane(facts: FleetFacts, plane: _Plane) -> Iterator[_Verdict]:
-    fleet, frames, samples = facts.fleet, vxlan_udp_port(facts), Samples(plane.advertise)
+    fleet, frames, edges = facts.fleet, vxlan_udp_port(facts), Samples(plane.advertise)
     for name, machine in facts.machines.items():
         if name not in plane.advertise:
             continue
         own = own_address(facts.hosts[name], plane.advertise[name].address)
         tables = machine.firewall.tables
-        few = {*samples.peers(name, address_ranges(tables)), *fleet.control_plane, *plane.routers}
+        near = {plane.seen_as(other): other for other in edges.peers(name, address_ranges(tables))}
+        few = {*(near[address] for address in samples(tables, near)), *fleet.control_plane, *plane.routers}
         for outgoing in (False, True):
             tried = _needed(fleet, name, few, plane, outgoing=outgoing)
             if not any(any(drops(tables, packet)) for packet, _ in tried):

@@ -19,7 +19,7 @@ from overweave.overlay.addresses import Advertise, underlay_addresses
 from overweave.overlay.tunnel.connections import Connections, Pair, connections
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import ipv4, number
-from overweave.remote.firewall.evaluate import Dropped, address_ranges, drops
+from overweave.remote.firewall.evaluate import Dropped, address_ranges, drops, samples
 from overweave.remote.firewall.remedy import describe_rule, joined, remedy
 from overweave.remote.firewall.rules import Packet
 from overweave.remote.steps import some
@@ -158,10 +158,10 @@ class _End:
         self._known: dict[tuple[int, int, bool, bool], list[tuple[Dropped, Packet]]] = {}
 
     def drops_any(self) -> bool:
+        peers = samples(self._tables, (IPv4Address(edge) for edge in self._edges if edge < 2**32))
         return any(
-            self._judge(IPv4Address(edge), self._port, outgoing, established)
-            for edge, outgoing, established in product(self._edges, (False, True), (False, True))
-            if edge < 2**32
+            self._judge(IPv4Address(peer), self._port, outgoing, established)
+            for peer, outgoing, established in product(peers, (False, True), (False, True))
         )
 
     def hidden_from(self, peer: str) -> bool:

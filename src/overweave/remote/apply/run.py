@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Container
+
 from overweave.core.errors import ConnectionProblem, Interrupted, OverweaveError
 from overweave.core.parallel import each
 from overweave.remote.audit import FAILED, OK
@@ -13,12 +15,21 @@ from .rollback import commit, roll_back
 from .stage import run_stage
 
 
-def apply(plan: Plan, context: StepContext, done: Done | None = None, *, go_on: bool = False) -> Done:
+def apply(
+    plan: Plan,
+    context: StepContext,
+    done: Done | None = None,
+    *,
+    go_on: bool = False,
+    then: Callable[[], None] = lambda: None,
+    later: Container[str] = (),
+) -> Done:
     """Run all steps. Raises the error of the first stage in which a host failed. Later stages then don't run,
     except with ``go_on``. ``done`` is filled even if this raises.
 
     After an error or Ctrl-C, the changes of guarded stages are rolled back on every host that has not passed
-    its gate. The error says how that went.
+    its gate. The error says how that went. That also holds for an error of ``then``, which is called after
+    the last stage. The hosts of ``later`` stay uncommitted, for the next plan that is applied with ``done``.
     """
     done = Done() if done is None else done
     failed: list[OverweaveError] = []
@@ -42,11 +53,13 @@ def apply(plan: Plan, context: StepContext, done: Done | None = None, *, go_on: 
         if failed:
             failed[0].also += [f"and then: {e}" for e in failed[1:]]
             raise failed[0]
+        then()
         # An earlier run may have left undo records that it could not run: they are obsolete now.
         removes = any(isinstance(step, RemoveFile) for step in plan.steps)
         commits_all = removes or any(stage.guarded for stage in plan.stages)
         # A host that lets others into its swarm has undo records, but may have no step.
-        commit(list(dict.fromkeys([*(hosts if commits_all else []), *done.uncommitted])), context, done)
+        changed = dict.fromkeys([*(hosts if commits_all else []), *done.uncommitted])
+        commit([host for host in changed if host not in later], context, done)
         _start_remaining(context, done)
         outcome = OK
     except OverweaveError as e:

@@ -36,6 +36,7 @@ from . import (
     known,
     monitor,
     mtu_probing,
+    openings,
     peers,
     python,
     routing,
@@ -54,6 +55,7 @@ from .identity import Identity
 from .interfaces import Interfaces, Route
 from .known import NeededSubnet
 from .monitor import MonitorFacts
+from .openings import Openings
 from .parsing import NONSENSE, ip, ipv4, reason_of
 from .peers import Peers
 from .python import Python
@@ -88,6 +90,7 @@ QUESTIONS: dict[str, Question[Any]] = {
     "package_manager": manager_question,
     "python": python.question,
     "monitor": monitor.question,
+    "openings": openings.question,
 }
 """The question for each field of `HostFacts` that needs nothing else."""
 ADVERTISE = "--cluster-advertise="
@@ -132,6 +135,7 @@ class HostFacts:
     python: Python = field(default_factory=Python)
     monitor: MonitorFacts = field(default_factory=MonitorFacts)
     mtu_probing: bool = False
+    openings: Openings = field(default_factory=Openings)
     package_manager: str = ""
 
     @cached_property

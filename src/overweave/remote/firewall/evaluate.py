@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import accumulate
 
 from overweave.core.frozen import frozen
 
-from .rules import Chain, Packet, PacketField, Rule, RuleAction, Span, Table
+from .rules import ADDRESSES, Address, Chain, Packet, Rule, RuleAction, Span, Table
 
 RULES_LIMIT = 100_000
 """The most rules that are read for one packet and table. What later rules do is unknown."""
@@ -39,17 +41,18 @@ class _Outcome:
     drops: tuple[Rule, ...]
 
 
-def drops(tables: Iterable[Table], packet: Packet) -> Iterator[Dropped]:
+def drops(tables: Iterable[Table], packet: Packet, *, guess: bool = False) -> Iterator[Dropped]:
     """Yields one for each chain at a hook that drops the packet or may do so, in the order of the hooks.
 
-    A packet that one table accepts still has to pass all others.
+    A packet that one table accepts still has to pass all others. With ``guess``, rules that can't be judged
+    are skipped.
     """
     hooks = packet.hooks
     families = (packet.family, "inet", "netdev")
     foreign = (table for table in tables if table.family in families and table.name != GUARD)
     met = [(table, chain) for table in foreign for chain in table.chains.values() if chain.hook in hooks]
     for table, chain in sorted(met, key=lambda entry: (hooks.index(entry[1].hook), entry[1].priority)):
-        walk = _Walk(table.chains, packet)
+        walk = _Walk(table.chains, packet, guess)
         outcome = walk.through(chain)
         by_policy = outcome.at_end and chain.policy is RuleAction.DROP
         if outcome.drops or by_policy:
@@ -62,14 +65,30 @@ def drops(tables: Iterable[Table], packet: Packet) -> Iterator[Dropped]:
 
 def address_ranges(tables: Iterable[Table]) -> Iterator[Span]:
     """The addresses that rules name. Between the edges of these ranges, all addresses are treated alike."""
+    return (span for spans in _address_sets(tables) for span in spans)
+
+
+def samples(tables: Iterable[Table], addresses: Iterable[Address]) -> list[Address]:
+    """One of each group of addresses that the rules treat alike."""
+    sets = []
+    for spans in map(sorted, set(_address_sets(tables))):
+        sets.append(([low for low, _ in spans], [-1, *accumulate((high for _, high in spans), max)]))
+    groups: dict[tuple[int, ...], Address] = {}
+    for address in addresses:
+        number = int(address)
+        inside = (number <= highs[bisect_right(lows, number)] for lows, highs in sets)
+        groups.setdefault((address.version, *inside), address)
+    return list(groups.values())
+
+
+def _address_sets(tables: Iterable[Table]) -> Iterator[tuple[Span, ...]]:
     for rule in (rule for table in tables for chain in table.chains.values() for rule in chain.rules):
-        for condition in rule.conditions:
-            if condition.what in (PacketField.SOURCE, PacketField.DESTINATION):
-                yield from condition.spans
+        yield from (condition.spans for condition in rule.conditions if condition.what in ADDRESSES)
 
 
 class _Walk:
-    def __init__(self, chains: Mapping[str, Chain], packet: Packet) -> None:
+    def __init__(self, chains: Mapping[str, Chain], packet: Packet, guess: bool) -> None:
+        self._guess = guess
         self._chains = chains
         self._packet = packet
         self._known: dict[str, _Outcome] = {}
@@ -97,6 +116,8 @@ class _Walk:
             if any(condition.holds(self._packet) is False for condition in rule.conditions):
                 continue
             continues = any(condition.holds(self._packet) is None for condition in rule.conditions)
+            if continues and self._guess:
+                continue
             match rule.act:
                 case RuleAction.ACCEPT:
                     accepted = True
@@ -113,6 +134,8 @@ class _Walk:
                     else:
                         continues |= inner.at_end
                 case RuleAction.NOTHING:
+                    continues = True
+                case _ if self._guess:
                     continues = True
                 case _:
                     accepted, continues = True, True

@@ -132,6 +132,13 @@ def joined(remedies: Iterable[str]) -> str:
     return "; then: ".join(filter(None, (*by_hand, commands)))
 
 
+def with_comment(commands: str, comment: str) -> str:
+    """A remedy with a remark that a shell skips. One that is no command stays as it is."""
+    if commands.startswith(BY_HAND):
+        return commands
+    return f"{commands}{'; ' if commands.endswith(UNTIL_REBOOT) else '  # '}{comment}"
+
+
 def listed(addresses: Collection[Address]) -> list[str]:
     """The addresses, with neighbours merged into networks."""
     networks: list[IPv4Network | IPv6Network] = [
@@ -195,6 +202,13 @@ def _by_source(dropped: Dropped, packet: Packet) -> bool:
     """Whether the sender's address chose the packet's zone. The zone of the interface does not count then."""
     of_stranger = drops([dropped.table], replace(packet, source=STRANGERS[packet.family]))
     return all(_owner(other, "") != _owner(dropped, "") for other in of_stranger)
+
+
+def zone_of(dropped: Dropped) -> str:
+    """The zone of firewalld that drops a packet; "" if a policy or a direct rule does."""
+    chain = chain_of(dropped)
+    kind, name = _owner(dropped, chain)
+    return name if kind == "zone" and dropped.chain.hook != "output" and not chain.endswith("_direct") else ""
 
 
 def chain_of(dropped: Dropped) -> str:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from enum import StrEnum
 from ipaddress import IPv4Address, IPv6Address
+from itertools import groupby
 
 from overweave.core.frozen import frozen
+from overweave.core.grouping import grouped
 
 Address = IPv4Address | IPv6Address
 Span = tuple[int, int]
@@ -29,6 +32,9 @@ class PacketField(StrEnum):
     TO_HOST = "local destination"
     FROM_HOST = "local source"
     UNKNOWN = "unknown"
+
+
+ADDRESSES = (PacketField.SOURCE, PacketField.DESTINATION)
 
 
 @frozen
@@ -186,3 +192,32 @@ class Table:
     @property
     def rules(self) -> int:
         return sum(len(chain.rules) for chain in self.chains.values())
+
+
+MANY_RULES = 20
+
+
+def condensed(table: Table) -> Table:
+    """A table that does the same with fewer rules. With a rule for each of hundreds of hosts, each packet
+    would take long, and each peer would need packets of its own."""
+    long = (chain for chain in table.chains.values() if len(chain.rules) > MANY_RULES)
+    shorter = {chain.name: replace(chain, rules=tuple(_merged(chain.rules))) for chain in long}
+    return replace(table, chains={**table.chains, **shorter}) if shorter else table
+
+
+def _merged(rules: Sequence[Rule]) -> Iterator[Rule]:
+    """Accepting rules that follow each other have no order, so those that differ in one address are one."""
+
+    def address(rule: Rule) -> Condition | None:
+        named = (c for c in rule.conditions if c.what in ADDRESSES and not (c.negated or c.partial))
+        return next(named, None) if rule.act is RuleAction.ACCEPT else None
+
+    for mergeable, run in groupby(rules, lambda rule: address(rule) is not None):
+        if not mergeable:
+            yield from run
+            continue
+        split = ((rule, own) for rule in run if (own := address(rule)))
+        alike = grouped(((a.what, tuple(c for c in r.conditions if c is not a)), (r, a)) for r, a in split)
+        for (what, others), its in alike.items():
+            spans = tuple(span for _, own in its for span in own.spans)
+            yield replace(its[0][0], conditions=(*others, Condition(what, spans)))

@@ -1,0 +1,1 @@
+"""`--open-firewall`: the rules that a fleet needs, in the firewall of each of its hosts."""

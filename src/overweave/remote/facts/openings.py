@@ -1,0 +1,105 @@
+"""The record of what Overweave has opened in a host's firewall."""
+
+from __future__ import annotations
+
+import json
+import re
+from ipaddress import ip_address
+
+from overweave.core.command import Result, query_file
+from overweave.core.frozen import frozen
+from overweave.remote.firewall.rules import Address, Tool
+
+from .between.report import Port
+from .question import asks
+
+FOLDER = "/etc/overweave/firewall"
+RECORD, SCRIPT = f"{FOLDER}/record.json", f"{FOLDER}/rules.sh"
+
+UFW, FIREWALLD = "ufw", "firewalld"
+ESP = Port("esp", 0)
+IN, OUT, TUNNEL_IN, TUNNEL_OUT, RELAY = TRAFFIC = ("in", "out", "tunnel in", "tunnel out", "relay")
+"""What passes: the ports from the peers or to them, or all that comes out of the tunnel, goes into it, or is
+forwarded inside of it."""
+
+
+@frozen
+class Place:
+    """Where rules go. ``kind`` is `UFW`, `FIREWALLD` or a `Tool`.
+
+    ufw has only a ``family``. For firewalld, ``table`` is the zone, or "" for the tunnel's interface. A chain
+    of iptables or nft is restored from ``file`` at boot, or from none that is known.
+    """
+
+    kind: str
+    family: str = ""
+    table: str = ""
+    chain: str = ""
+    file: str = ""
+
+    @property
+    def words(self) -> tuple[str, ...]:
+        return (self.kind, self.family, self.table, self.chain, self.file)
+
+    @property
+    def is_valid(self) -> bool:
+        """The names come from the host, and go into rules."""
+        plain = all(re.fullmatch(r"[\w./-]{0,100}", word, re.ASCII) for word in self.words)
+        return plain and self.kind in (UFW, FIREWALLD, *Tool) and "/" not in self.table + self.chain
+
+
+@frozen
+class Openings:
+    """``places`` has each place with the `TRAFFIC` that it lets through. The host accepts ``ports`` from its
+    ``peers``, and may send to their ``peer_ports``. Without places, the host has nothing of this."""
+
+    places: frozenset[tuple[Place, str]] = frozenset()
+    peers: frozenset[Address] = frozenset()
+    ports: frozenset[Port] = frozenset()
+    peer_ports: frozenset[Port] = frozenset()
+
+    def __bool__(self) -> bool:
+        return bool(self.places)
+
+    def __or__(self, other: Openings) -> Openings:
+        return Openings(
+            self.places | other.places,
+            self.peers | other.peers,
+            self.ports | other.ports,
+            self.peer_ports | other.peer_ports,
+        )
+
+    def __repr__(self) -> str:
+        """The same in every run, for a plan's digest. The order of a set is not."""
+        return self.text()
+
+    def text(self) -> str:
+        return json.dumps(
+            {
+                "places": sorted((*place.words, traffic) for place, traffic in self.places),
+                "peers": sorted(map(str, self.peers)),
+                "ports": sorted((port.protocol, port.number) for port in self.ports),
+                "peer_ports": sorted((port.protocol, port.number) for port in self.peer_ports),
+            }
+        )
+
+
+@asks(query_file('head -c 1048576 "$1"', RECORD))
+def question(result: Result) -> Openings:
+    """Empty without a record that can be read."""
+    try:
+        raw = json.loads(result.stdout)
+        found = Openings(
+            frozenset((Place(*words), traffic) for *words, traffic in raw["places"]),
+            # Through its number: the text of an IPv6 address may have any scope.
+            frozenset(ip_address(ip_address(peer).packed) for peer in raw["peers"]),
+            frozenset(Port(*port) for port in raw["ports"]),
+            frozenset(Port(*port) for port in raw["peer_ports"]),
+        )
+        valid = all(place.is_valid and traffic in TRAFFIC for place, traffic in found.places) and all(
+            port == ESP or (port.protocol in ("tcp", "udp") and port.number in range(1, 65536))
+            for port in found.ports | found.peer_ports
+        )
+    except (ValueError, TypeError, LookupError, RecursionError):
+        return Openings()
+    return found if valid else Openings()

@@ -1,0 +1,210 @@
+"""`--open-firewall` on hosts whose firewalls let in only ssh."""
+
+from __future__ import annotations
+
+import json
+import shlex
+
+import pytest
+from tests.lab.bed import NOTHING_TO_DO, SLOT, bed_of, fresh
+from tests.lab.marks import on_current
+
+from overweave.lab import faults
+from overweave.remote.facts.openings import FOLDER
+
+pytestmark = pytest.mark.lab
+
+NFTABLES = """\
+table inet filter {
+  chain input {
+    type filter hook input priority 0; policy drop;
+    iif lo accept
+    ct state established,related accept
+    tcp dport 22 accept
+  }
+}
+"""
+IPTABLES = """\
+*filter
+:INPUT DROP [0:0]
+-A INPUT -i lo -j ACCEPT
+-A INPUT -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
+-A INPUT -p tcp -m tcp --dport 22 -j ACCEPT
+COMMIT
+"""
+RESTORE = "iptables -F INPUT; iptables-restore -n /etc/iptables/rules.v4"
+UNIT = f"""\
+[Unit]
+Before=docker.service
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/bin/sh -c '{RESTORE}'
+[Install]
+WantedBy=multi-user.target
+"""
+RELOADS = {
+    "host1": "ufw reload",
+    "host2": "firewall-cmd --reload",
+    "host3": "nft delete table inet filter; nft -f /etc/nftables.conf",
+    "host4": "systemctl restart netfilter-persistent",
+}
+RULES = """\
+iptables -S INPUT; iptables -S | grep -i -e ufw-user -e overweave
+nft list table inet filter
+for its in "" --permanent; do firewall-cmd $its --list-all-zones | grep -e rule -e overweave; done
+md5sum /etc/ufw/user*.rules /etc/nftables.conf /etc/iptables/* /etc/firewalld/zones/[pt]*
+ls -d /etc/overweave /etc/systemd/system/overweave-firewall*
+true
+"""
+
+
+def write(path, text):
+    return f"printf %s {shlex.quote(text)} > {path}\n"
+
+
+def rules(bed, *names):
+    names = names or [host.name for host in bed.hosts]
+    return {name: bed.lab.host(name).run(("sh", "-c", RULES)).stdout for name in names}
+
+
+def reaches(bed, source, target, port=7946, address=None):
+    address = address or bed.lab.host(target).address
+    return bed.lab.host(source).run(("timeout", "2", "bash", "-c", f": < /dev/tcp/{address}/{port}")).ok
+
+
+def findings(ran, check):
+    return [finding for finding in json.loads(ran.out)["findings"] if finding["check"].startswith(check)]
+
+
+@on_current
+def test_rules_come_with_the_overlay_for_its_hosts_alone_and_go_with_it(clean):
+    clean.undo.append(lambda: clean.do("host1", f"nft delete table inet filter; rm -rf {FOLDER}"))
+    clean.do("host1", f"echo '{NFTABLES}' | nft -f -")
+    before, two = rules(clean), ("-H", "host1,host2")
+
+    said = clean.deploy("--open-firewall", *two).ok().out
+    assert f"let nftables pass tcp 2377,7946, udp 4789,7946 from {clean.hosts[1].address}\n" in said
+    assert "2 of 2 directed pairs green" in said
+    assert reaches(clean, "host2", "host1")
+    assert not reaches(clean, "host3", "host1")
+    assert FOLDER not in clean.do("host2", "find /etc/overweave || :")
+
+    clean.fab("destroy-overlay", "--yes", *two).ok()
+    assert rules(clean) == before
+
+
+@pytest.fixture(scope="module")
+def four(tmp_path_factory):
+    """ufw, firewalld, nftables and iptables, each restored at boot. The first has a rule of the user."""
+    like = ("ubuntu", "rhel", "debian", "debian")
+    lab = fresh(f"f{SLOT}", hosts=4, subnet=f"10.98.{190 + SLOT}.0/24", engines=["28"], like=like)
+    with bed_of(lab, tmp_path_factory.mktemp("firewalls")) as bed:
+        bed.do("host1", f"ufw allow proto udp from {lab.host('host4').address} to any port 4789,7946")
+        bed.do("host3", write("/etc/nftables.conf", NFTABLES) + "systemctl enable --now nftables")
+        bed.do(
+            "host4",
+            "mkdir -p /etc/iptables\n"
+            + write("/etc/iptables/rules.v4", IPTABLES)
+            + write("/etc/systemd/system/netfilter-persistent.service", UNIT)
+            + "systemctl enable --now netfilter-persistent",
+        )
+        yield bed
+
+
+@pytest.fixture
+def closed(four):
+    """Whatever a test opens, `destroy-overlay` leaves each firewall as it was."""
+    before = rules(four)
+    yield four
+    four.mend()
+    four.fab("destroy-overlay", "--yes").ok()
+    assert rules(four) == before
+
+
+@pytest.mark.long
+def test_nothing_changes_without_the_option_or_if_the_path_stays_closed(closed):
+    before = rules(closed)
+    refused = closed.fab("preflight", "--json", "-")
+    assert refused.status == 4
+    assert {f["host"] for f in findings(refused, "firewall.input") if "--open-firewall" in f["fix"]} == {
+        *RELOADS
+    }
+    passed = closed.fab("preflight", "--open-firewall", "--json", "-").ok()
+    assert {finding["host"] for finding in findings(passed, "firewall.open")} == {*RELOADS}
+    assert rules(closed) == before
+
+    # No rule of a firewall shows this, as none shows a cloud's security group.
+    policy = "src 0.0.0.0/0 dst 0.0.0.0/0 proto tcp dport 7946 dir in"
+    closed.do("host3", f"ip xfrm policy add {policy} action block")
+    closed.undo.append(lambda: closed.do("host3", f"ip xfrm policy delete {policy}"))
+    ran = closed.deploy("--open-firewall")
+    assert ran.status == 4
+    assert "security group" in ran.err
+    assert "changes rolled back on host1, host2, host3, host4" in ran.err
+    assert rules(closed) == before
+
+
+@pytest.mark.long
+def test_rules_follow_the_hosts_and_survive_a_reload_and_a_reboot(closed):
+    bed, three = closed, ("-H", "host1,host2,host3")
+    alone = rules(bed, "host4")
+    bed.deploy("--open-firewall", *three).ok()
+    assert "# overweave" in bed.do("host1", "ufw status")
+    assert not any(reaches(bed, "host4", name) for name in ("host1", "host2", "host3"))
+    of_three = rules(bed, "host1", "host2", "host3")
+
+    assert "12 of 12 directed pairs green" in bed.fab("add-host", "host4", "--yes").ok().said
+    assert "2377" not in bed.do("host4", "iptables -S")
+    assert bed.deploy().ok().out == NOTHING_TO_DO
+
+    for name, reload in RELOADS.items():
+        bed.do(name, reload)
+    assert all(reaches(bed, "host1" if name == "host4" else "host4", name) for name in RELOADS)
+    assert findings(bed.fab("doctor", "--json", "-"), "firewall.open") == []
+
+    bed.fab("remove-host", "host4", "--yes").ok()
+    assert not any(reaches(bed, "host4", name) for name in ("host1", "host2", "host3"))
+    assert rules(bed, "host4") == alone
+    assert {name: sorted(its.splitlines()) for name, its in rules(bed, *of_three).items()} == {
+        name: sorted(its.splitlines()) for name, its in of_three.items()
+    }
+
+    bed.fab("add-host", "host4", "--yes").ok()
+    for act in (lambda host: faults.power_off(host, hard=False), faults.power_on):
+        for host in bed.hosts:
+            act(host)
+    bed.prove("12 of 12 directed pairs green", seconds=180)
+    assert findings(bed.fab("doctor", "--json", "-"), "firewall") == []
+
+
+@pytest.mark.long
+def test_doctor_sees_missing_rules_and_they_follow_the_tunnel_and_the_monitors(closed):
+    bed = closed
+    bed.deploy("--open-firewall").ok()
+    bed.do("host4", "iptables -D INPUT -j OVERWEAVE-INPUT")
+    bed.do("host3", "sed -i /overweave/d /etc/nftables.conf")
+    bed.do("host2", "firewall-cmd --permanent --load-zone-defaults=public")
+    bed.do("host1", "ufw --force delete 1")
+    found = findings(bed.fab("doctor", "--json", "-"), "firewall")
+    assert {f["host"]: f["severity"] for f in found if "repair" in f["fix"]} == {
+        "host1": "error",
+        "host2": "warning",
+        "host3": "warning",
+        "host4": "error",
+    }
+    bed.fab("repair", "--yes").ok()
+    assert findings(bed.fab("doctor", "--json", "-"), "firewall") == []
+
+    bed.deploy("--monitor").ok()
+    assert all(reaches(bed, "host1" if name == "host4" else "host4", name, 9790) for name in RELOADS)
+
+    bed.deploy("--encrypt").ok()
+    for name in RELOADS:
+        record = json.loads(bed.do(name, f"cat {FOLDER}/record.json"))
+        assert record["ports"] == [["udp", 51820]]
+    assert bed.deploy().ok().out == NOTHING_TO_DO
+
+    bed.fab("leave-tunnel", "--yes").ok()
+    assert not any("51820" in its or "overweave0" in its for its in rules(bed).values())
+    assert bed.deploy().ok().out == NOTHING_TO_DO
