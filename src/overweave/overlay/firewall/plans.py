@@ -50,7 +50,7 @@ def _gap(needs: Needs, name: str) -> Gap | None:
         return None
     needed, places, lacking, drops, beyond = needs.of(name), set(recorded.places), "", False, False
     if machine:
-        firewall, lacking = machine.firewall, " and ".join(machine.firewall.lacking)
+        firewall, lacking = machine.firewall, " and ".join(machine.lacks_rules_in)
         places = {(_as_saved(place, firewall.saved), traffic) for place, traffic in places}
         for dropped, traffic in needs.dropped(name, needed):
             place = place_for(dropped, traffic, firewall)

@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field
 
-from overweave.core.command import Result, query_file, query_script
+from overweave.core.command import Result, query_script
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
 from overweave.remote.firewall import iptables, nft
 from overweave.remote.firewall.rules import Table, Tool, condensed
 from overweave.remote.firewall.saved import SAVED, Key, parse_saved
 
-from .openings import RECORD, SCRIPT
 from .question import asks
 
 LIMIT = 1_400_000
@@ -43,15 +41,13 @@ class Firewall:
     command.
 
     ``problem`` says why some rules could not be read, "" if all could. ``saved`` has the chains that the
-    host restores at boot, with the file that defines each. ``lacking`` says where rules are missing that
-    Overweave has added.
+    host restores at boot, with the file that defines each.
     """
 
     tool: Tool | None
     tables: tuple[Table, ...]
     problem: str = ""
     saved: Mapping[Key, str] = field(default_factory=dict)
-    lacking: tuple[str, ...] = ()
 
 
 @asks(
@@ -61,16 +57,9 @@ class Firewall:
     query_script(_NFT, str(LIMIT), "-j"),
     query_script(_NFT, str(LIMIT), "-a"),
     SAVED,
-    query_file('sh "$2" check 2> /dev/null || echo "$2"', RECORD, SCRIPT),
 )
 def question(
-    version: Result,
-    of_nft: Result,
-    of_legacy: Result,
-    as_json: Result,
-    listing: Result,
-    files: Result,
-    checked: Result,
+    version: Result, of_nft: Result, of_legacy: Result, as_json: Result, listing: Result, files: Result
 ) -> Firewall:
     tool = None
     if version.ok:
@@ -91,5 +80,4 @@ def question(
         tables += [table for table in natives if (table.family, table.name) not in shown]
     except nft.Unreadable as e:
         problem = problem or str(e)
-    lacking = tuple(dict.fromkeys(one_line(line, 100) for line in checked.stdout.splitlines()[:8]))
-    return Firewall(tool, tuple(map(condensed, tables)), problem, parse_saved(files.stdout, tool), lacking)
+    return Firewall(tool, tuple(map(condensed, tables)), problem, parse_saved(files.stdout, tool))

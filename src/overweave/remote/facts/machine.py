@@ -10,7 +10,7 @@ from overweave.core.command import query
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Clock, Reader
 
-from . import disks, dns, firewall, firewalld_reload, kernel, systemd, vxlan_devices
+from . import disks, dns, firewall, firewalld_reload, kernel, openings, systemd, vxlan_devices
 from .disks import Disk
 from .dns import Names
 from .engine import Engine
@@ -59,6 +59,7 @@ class Machine:
     routing: Routing = field(default_factory=Routing)
     vxlans: tuple[VxlanDevice, ...] = ()
     lacks_textfile_folder: bool = False
+    lacks_rules_in: tuple[str, ...] = ()
     reload: Reload = field(default_factory=Reload)
     no_wireguard: str = ""
 
@@ -101,6 +102,7 @@ def gather_machine(
         vxlan_devices.question,
         *lookups.questions,
         *folders,
+        *([openings.lacking] if host.openings else []),
         firewalld_reload.question,
         *trials,
     )
@@ -115,6 +117,7 @@ def gather_machine(
         routing=lookups.routing(reader, answers),
         vxlans=answers[vxlan_devices.question],
         lacks_textfile_folder=not all(answers[folder] for folder in folders),
+        lacks_rules_in=answers[openings.lacking] if host.openings else (),
         reload=answers[firewalld_reload.question],
         no_wireguard="".join(kernel.links_made(answers[one], WIREGUARD).get("wg", "") for one in trials),
     )

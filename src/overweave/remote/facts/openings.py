@@ -6,8 +6,9 @@ import json
 import re
 from ipaddress import ip_address
 
-from overweave.core.command import Result, query_file
+from overweave.core.command import Result, query_file, query_script
 from overweave.core.frozen import frozen
+from overweave.core.printable import one_line
 from overweave.remote.firewall.rules import Address, Tool
 
 from .between.report import Port
@@ -103,3 +104,9 @@ def question(result: Result) -> Openings:
     except (ValueError, TypeError, LookupError, RecursionError):
         return Openings()
     return found if valid else Openings()
+
+
+@asks(query_script('sh "$1" check 2> /dev/null || echo "$1"', SCRIPT))
+def lacking(result: Result) -> tuple[str, ...]:
+    """Where some of the recorded rules are missing."""
+    return tuple(dict.fromkeys(one_line(line, 100) for line in result.stdout.splitlines()[:8]))
