@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import json
 import shlex
+from ipaddress import ip_address
 
 import pytest
 from tests.lab.bed import NOTHING_TO_DO, SLOT, bed_of, fresh
 from tests.lab.marks import on_current
 
 from overweave.lab import faults
-from overweave.remote.facts.openings import FOLDER
+from overweave.remote.facts.between.report import Port
+from overweave.remote.facts.openings import ESP, FIREWALLD, FOLDER, IN, SCRIPT, UFW, Openings, Place
+from overweave.remote.firewall.rules import Tool
+from overweave.remote.steps.firewall import ChangeFirewall
 
 pytestmark = pytest.mark.lab
 
@@ -208,3 +212,40 @@ def test_doctor_sees_missing_rules_and_they_follow_the_tunnel_and_the_monitors(c
     bed.fab("leave-tunnel", "--yes").ok()
     assert not any("51820" in its or "overweave0" in its for its in rules(bed).values())
     assert bed.deploy().ok().out == NOTHING_TO_DO
+
+
+PLACES = {
+    "host1": (Place(UFW, "ip"), Place(UFW, "ip6")),
+    "host2": (Place(FIREWALLD, table="public"),),
+    "host3": (Place(Tool.NFT, "inet", "filter", "input", "/etc/nftables.conf"),),
+    "host4": (
+        Place(Tool.IPTABLES_NFT, "ip", "filter", "INPUT", "/etc/iptables/rules.v4"),
+        Place(Tool.IPTABLES_NFT, "ip6", "filter", "INPUT"),
+    ),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", PLACES)
+def test_rules_for_hundreds_of_scattered_hosts_can_be_written_twice_and_removed_twice(four, name):
+    def change(former, wanted):
+        step = ChangeFirewall(name, "", former, wanted).change()
+        result = four.lab.host(name).run(step.words, stdin=step.stdin_bytes(), timeout=900)
+        assert result.ok, result.output
+
+    peers = [*(f"10.77.{number}.7" for number in range(200)), "fd00:77::1", "fd00:77::5"]
+    ports = frozenset({Port("tcp", 2377), Port("tcp", 7946), Port("udp", 4789), ESP})
+    places = frozenset((place, IN) for place in PLACES[name])
+    wanted, before = Openings(places, frozenset(map(ip_address, peers)), ports), rules(four, name)
+    for former in (Openings(), wanted):
+        change(former, wanted)
+        assert four.do(name, f"sh {SCRIPT} check") == ""
+    # ufw writes its file anew from what it has understood of it.
+    four.do(name, "ufw allow 81/tcp; ufw delete allow 81/tcp" if name == "host1" else RELOADS[name])
+    assert four.do(name, f"sh {SCRIPT} check") == ""
+    ruleset = four.do(name, "nft list ruleset")
+    assert "10.77.199.7" in ruleset
+    assert "fd00:77::5" in ruleset
+    for _ in range(2):
+        change(wanted, Openings())
+        assert rules(four, name) == before
