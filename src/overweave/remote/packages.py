@@ -26,7 +26,11 @@ TRY_SECONDS = 50
 """Less than a host may take for a question."""
 NOT_OFFERED, LOCKED, TIMED_OUT = 69, 75, 124
 FIND_DOCKER, INSTALL_DOCKER = "find_docker", "install_docker"
-_CAUSE = re.compile(r"^ *(Problem.*: \S.*|\S+ : (Depends|Conflicts|Breaks): .*|W: Failed to fetch .*)", re.M)
+_CAUSE = re.compile(
+    r"^ *(Problem.*:|No match for argument:|\S+ : (Depends|Conflicts|Breaks):|[EW]: Failed to fetch) \S.*"
+    r"(\n +- .*)?",
+    re.MULTILINE,
+)
 """Lines that say more than the last one, which is only advice then."""
 
 
@@ -57,7 +61,8 @@ def last_line(output: str) -> str:
 
 def _why_failed(trial: Result) -> str:
     cause = _CAUSE.search(trial.output)
-    return last_line(cause[1] if cause else trial.output) or "its package manager fails without a message"
+    why = last_line(" ".join(cause[0].split()) if cause else trial.output)
+    return why or "its package manager fails without a message"
 
 
 @frozen

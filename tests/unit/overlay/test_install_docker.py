@@ -68,6 +68,7 @@ def test_auto_is_a_swarm_while_the_version_of_an_engine_is_unknown():
         ("dnf", 69, "rhel fedora ", "none of its", "download.docker.com/linux/rhel/docker-ce.repo`"),
         ("dnf", 69, "rocky rhel centos fedora ", "none of its", "/linux/centos/docker-ce.repo`"),
         ("yum", 69, "amzn centos rhel fedora ", "none of its", "`yum makecache`"),
+        ("dnf", 1, "No match for argument: x\n  --skip-unavailable", "argument: x", "`dnf makecache`"),
         ("apt-get", 69, "ubuntu debian ", "none of its", "`apt-get update`"),
         (
             "apt-get",
@@ -79,8 +80,8 @@ def test_auto_is_a_swarm_while_the_version_of_an_engine_is_unknown():
         (
             "dnf",
             1,
-            "Error: \n Problem: nothing provides libcgroup\n(try to add '--skip-broken')",
-            "installed: Problem: nothing provides libcgroup",
+            "Error: \n Problem: conflicting requests\n  - nothing provides x\n(try --skip-broken)",
+            "installed: Problem: conflicting requests - nothing provides x",
             "`dnf makecache`",
         ),
     ],

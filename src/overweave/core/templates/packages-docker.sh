@@ -1,8 +1,9 @@
 # Two more actions for packages.sh, which stands after this. other-engine.sh stands before it.
 # find_docker prints the packages that bring Docker, if the package manager can install them.
 # install_docker installs the given ones, else those that it finds. They go on no list, because they stay.
-# Exit code 69: no repository has Docker, and the last line has the ID and ID_LIKE of the system.
+# Exit code 69: no repository has Docker, and standard output has the ID and ID_LIKE of the system.
 not_offered() {
+  echo "no package repository has Docker" >&2
   sed -n 's/^ID\(_LIKE\)\{0,1\}=//p' /etc/os-release | tr -d "\"'" | tr '\n' ' '
   exit 69
 }
@@ -26,7 +27,8 @@ choose_debs() {
 }
 choose_rpm() {
   # By name alone: on RHEL, podman-docker provides "docker", and `dnf install docker` would take that.
-  run "$manager" -q -y list docker-ce moby-engine docker || grep -qi 'no matching packages' "$scratch/said" || fail
+  run "$manager" -y list docker-ce moby-engine docker ||
+    grep -Eqi 'no match(ing packages|es found)' "$scratch/said" || fail
   for chosen in docker-ce moby-engine docker; do grep -q "^$chosen\.[a-z0-9_]*\( \|\$\)" "$scratch/said" && return; done
   not_offered
 }

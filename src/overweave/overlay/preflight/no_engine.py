@@ -32,6 +32,7 @@ def missing(facts: FleetFacts, host: HostFacts) -> Iterator[Finding]:
     elif name in facts.docker_offers:
         yield _of_offer(host, facts.docker_offers[name])
         yield from _default_bridge(facts, host)
+        yield from _firewalld(facts, name)
     elif isinstance(engine, Absent):
         fix = "install it, or let `fab deploy-overlay` or `fab add-host` do that: add --install-docker"
         if not host.package_manager:
@@ -107,4 +108,16 @@ def _default_bridge(facts: FleetFacts, host: HostFacts) -> Iterator[Finding]:
             matters="the host would be cut off from there",
             fix=f'first write `{{"bip": "{address}"}}` into /etc/docker/daemon.json on the host',
             host=host.name,
+        )
+
+
+def _firewalld(facts: FleetFacts, name: str) -> Iterator[Finding]:
+    machine = facts.machines.get(name)
+    if machine and any(table.name == "firewalld" for table in machine.firewall.tables):
+        yield warning(
+            "engine.firewalld",
+            "a new engine reloads firewalld at its first start",
+            matters="rules that are not permanent are lost",
+            fix="if there are any, first `firewall-cmd --runtime-to-permanent`",
+            host=name,
         )
