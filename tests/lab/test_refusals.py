@@ -255,16 +255,16 @@ def without_docker(clean):
     clean.undo.append(lambda: clean.do("host2", back))
 
 
-def test_a_host_without_docker(untouched, without_docker):
+def test_a_host_without_docker(clean, without_docker):
     for task in ("deploy-overlay", "plan-overlay"):
         refused(
-            untouched,
+            clean,
             task,
             status=4,
             said="host2: Docker is not installed: there is no dockerd\n"
             "  -> install it, or let `fab deploy-overlay` or `fab add-host` do that: add --install-docker",
         )
-    assert "host2  no Docker" in untouched.fab("status").ok().out
+    assert "host2  no Docker" in clean.fab("status").ok().out
 
 
 @pytest.fixture
