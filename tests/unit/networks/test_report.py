@@ -97,6 +97,19 @@ def test_25_hosts_are_told_in_few_words():
     ]
 
 
+@pytest.mark.parametrize(
+    "name", ["shop_default", "shop-staging_backend", "a-rather-long-project_backend_default"]
+)
+@pytest.mark.parametrize(
+    "subnets", [("192.168.100.128/25",), ("192.168.100.128/25", "fd00:1234:5678:9abc::/64")]
+)
+def test_names_and_addresses_stay_whole_in_80_columns(name, subnets):
+    hosts = (host(f"host{n}", network(name, "a" * 64, subnets=subnets, plugs=[plug(n)])) for n in (1, 2))
+    shown = printed(fleet(*hosts, devices=False), width=80)
+    assert {name, *subnets, "host[1-2]"} <= {word.strip(",;") for word in shown.split()}
+    assert max(map(len, shown.splitlines())) <= 80
+
+
 def test_counts_are_told_the_most_first_and_what_nobody_knows_too():
     (row,) = fleet(
         host("host1", network("n", "a" * 64, plugs=[plug(1)])),

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 
 from rich.cells import cell_len
-from rich.console import Console, ConsoleOptions, RenderableType
+from rich.console import Console, ConsoleOptions, Group, RenderableType
 from rich.measure import Measurement
-from rich.table import Table
 from rich.text import Text
 
 from overweave.core.frozen import frozen
@@ -20,6 +19,9 @@ from .terminal import hung, plain_table
 
 MOST = 10
 """The most faults below the table. All of them are in --json, and --tree shows them in their places."""
+COLUMNS = ("network", "driver", "scope", "subnets", "VNI", "flags", "endpoints")
+GAP = 2
+"""Between two columns of a `plain_table`."""
 UNREPORTED = "?"
 """Shown for what no engine reported."""
 
@@ -37,14 +39,14 @@ class Report:
             # A container may have any name.
             return words.encode("ascii", "replace").decode() if options.ascii_only else words
 
-        yield hung(self._parts(safe))
+        yield hung(self._parts(safe, options.max_width))
 
-    def _parts(self, safe: Callable[[str], str]) -> Iterator[RenderableType]:
+    def _parts(self, safe: Callable[[str], str], width: int) -> Iterator[RenderableType]:
         result = self.result
         if self.tree:
             yield from (Drawing(tree, result.names, safe).tree() for tree in result.trees or ())
         elif result.rows:
-            yield _networks_table(result, safe)
+            yield _networks_table(result, safe, width)
         else:
             yield Text("no host reported a network")
         for name, problems in result.problems.items():
@@ -64,19 +66,51 @@ def networks(result: Overview, *, tree: bool) -> RenderableType:
     return Report(result, tree)
 
 
-def _networks_table(result: Overview, safe: Callable[[str], str]) -> Table:
-    table = plain_table("network", "driver", "scope", "subnets", "VNI", "flags", "endpoints", overflow="fold")
-    for row in result.rows:
-        table.add_row(
-            Text(safe(row.name), style="bold"),
-            safe(row.driver) or UNREPORTED,
-            safe(row.scope) or UNREPORTED,
-            safe(_by_hosts(row, lambda presence: ", ".join(presence.subnets))) or "-",
-            safe(_by_hosts(row, lambda presence: ", ".join(map(str, presence.vnis)))) or "-",
-            ", ".join(row.flags) or "-",
-            _Pieces([safe(piece) for piece in endpoints(row)]),
-        )
+def _networks_table(result: Overview, safe: Callable[[str], str], width: int) -> RenderableType:
+    """A list instead, if the table would have to break a name or an address."""
+    rows = [[safe(cell) for cell in _cells(row)] for row in result.rows]
+    widths = _widths(list(zip(COLUMNS, *rows, strict=True)), width - GAP * (len(COLUMNS) - 1))
+    if widths is None:
+        return Group(*(line for row in rows for line in _listed(*row)))
+    table = plain_table(*COLUMNS)
+    for column, its in zip(table.columns, widths, strict=True):
+        column.width = its
+    for row, (name, *cells, _) in zip(result.rows, rows, strict=True):
+        table.add_row(Text(name, style="bold"), *cells, _Pieces([safe(piece) for piece in endpoints(row)]))
     return table
+
+
+def _cells(row: Row) -> tuple[str, ...]:
+    return (
+        row.name,
+        row.driver or UNREPORTED,
+        row.scope or UNREPORTED,
+        _by_hosts(row, lambda presence: ", ".join(presence.subnets)) or "-",
+        _by_hosts(row, lambda presence: ", ".join(map(str, presence.vnis))) or "-",
+        ", ".join(row.flags) or "-",
+        ", ".join(endpoints(row)),
+    )
+
+
+def _widths(columns: Sequence[Sequence[str]], room: int) -> list[int] | None:
+    """The widest columns shrink first, as in Rich, but never below their longest word. None if that is too
+    wide."""
+    least = [max(map(cell_len, " ".join(cells).split())) for cells in columns]
+    if sum(least) > room:
+        return None
+    widths = [max(map(cell_len, "\n".join(cells).splitlines())) for cells in columns]
+    for _ in range(sum(widths) - room):
+        widths[max((n for n in range(len(widths)) if widths[n] > least[n]), key=widths.__getitem__)] -= 1
+    return widths
+
+
+def _listed(name: str, driver: str, scope: str, *more: str) -> tuple[Text, Text]:
+    values = (
+        f"{title}: {'; '.join(it.splitlines())}"
+        for title, it in zip(COLUMNS[3:], more, strict=True)
+        if it != "-"
+    )
+    return Text.assemble((name, "bold"), f" ({driver}, {scope})"), Text(f"  {'; '.join(values)}")
 
 
 def _by_hosts(row: Row, value: Callable[[Presence], str]) -> str:
