@@ -3,13 +3,18 @@ machine. It needs Debian's qemu-system-x86."""
 
 from __future__ import annotations
 
+import shlex
 import shutil
+from ipaddress import IPv4Interface
 
 import pytest
 from tests.lab.bed import SLOT, bed_of, fresh
 from tests.lab.virtual import QEMU, virtual_machine
 
-from overweave.remote.facts.tunnel import FOLDER, UNIT
+from overweave.core.render import script
+from overweave.overlay.tunnel.phases import files_for
+from overweave.remote.facts.tunnel import FOLDER, UNIT, question
+from overweave.remote.facts.tunnel_files import Entry, Settings
 
 pytestmark = [
     pytest.mark.lab,
@@ -21,6 +26,38 @@ SECONDS = 1200
 # Without a limit, because the kernel drops audit messages that come fast.
 ENFORCE = "sysctl -q kernel.printk_ratelimit=0; apparmor_parser --replace /etc/apparmor.d/wg"
 DENIALS = 'journalctl --sync; journalctl -b -o cat | grep \'apparmor="DENIED".*profile="wg"\' || :'
+# The peer is a second interface, whose socket stays in the machine's own namespace.
+LIFE = """\
+cd {folder}
+there() {{ ip netns exec peer "$@"; }}
+passes() {{ ping -c 1 -w 120 10.9.0.2; }}
+systemctl start {unit} || {{ journalctl -u {unit}; exit 1; }}
+ip netns add peer
+ip link add peer0 type wireguard
+ip link set peer0 netns peer
+wg genkey | there wg set peer0 listen-port 51821 private-key /dev/stdin
+ours=$(wg show overweave0 public-key) theirs=$(there wg show peer0 public-key)
+there wg set peer0 peer "$ours" allowed-ips 10.9.0.1/32
+there ip address add 10.9.0.2/24 dev peer0
+there ip link set peer0 up
+echo "{peer}" | sh tunnel.sh meet
+test -z "$(sh tunnel.sh call 120)"
+passes
+{facts}
+
+new=$(sh key.sh . make)
+there wg set peer0 peer "$ours" remove peer "$new" allowed-ips 10.9.0.1/32 endpoint 127.0.0.1:51820
+sh key.sh . use
+test "$(wg show overweave0 public-key)" = "$new"
+passes
+
+secret=$(wg genkey)
+next=$(echo "$secret" | wg pubkey)
+sh key.sh . expect "$theirs" "$next"
+echo "$secret" | there wg set peer0 private-key /dev/stdin peer "$new" persistent-keepalive 25
+sh key.sh . keep "$theirs" "$next"
+passes
+"""
 
 
 @pytest.fixture(scope="module")
@@ -42,7 +79,30 @@ def test_the_profile_denies_a_key_in_a_file(vm):
     assert f'name="{FOLDER}/private.key"' in vm.do(DENIALS)
 
 
+def test_the_scripts_of_a_tunnel_have_no_denial(vm):
+    """Without an engine and the product's time limits, so that it also runs on a busy machine."""
+    files = files_for(Settings(51820, IPv4Interface("10.9.0.1/24"), 1420))
+    files[f"{FOLDER}/key.sh"] = script("tunnel-key.sh")
+    write = "".join(f"printf %s {shlex.quote(text)} > {path}\n" for path, text in files.items())
+    peer = Entry("peer", "127.0.0.1:51821", ("10.9.0.2",), True, "$theirs").text()
+    facts = "\n".join(query.shell() for query in question.queries if "wg " in query.shell())
+    denials = vm.do(DENIALS)
+    try:
+        printed = vm.do(
+            f"mkdir -p {FOLDER}\n{write}" + LIFE.format(folder=FOLDER, unit=UNIT, peer=peer, facts=facts)
+        )
+    finally:
+        vm.do(
+            f"ip netns delete peer || :; sh -c {shlex.quote(script('tunnel-remove.sh'))} sh {UNIT} {FOLDER}"
+        )
+    assert printed.count(" 1 received") == 3, printed
+    assert "\t10.9.0.2/32\t" in printed
+    assert not vm.run("ip link show overweave0").ok
+    assert vm.do(DENIALS) == denials
+
+
 def test_preflight_finds_a_module_that_exists_and_does_not_load(vm):
+    vm.do("systemctl start docker")
     vm.do("modprobe -r wireguard; echo 'install wireguard /bin/false' > /etc/modprobe.d/forbid.conf")
     try:
         ran = vm.bed.fab("preflight", "--encrypt", seconds=SECONDS)
@@ -53,6 +113,7 @@ def test_preflight_finds_a_module_that_exists_and_does_not_load(vm):
 
 
 def test_the_life_of_a_tunnel_has_no_denial(vm):
+    vm.do("systemctl start docker")
     denials, key = vm.do(DENIALS), "wg show overweave0 public-key"
     assert "2 of 2 directed pairs green" in vm.bed.deploy("--encrypt", seconds=SECONDS).ok().out
     assert " wireguard " in vm.do("ip -details -oneline link show overweave0")

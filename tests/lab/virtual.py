@@ -17,19 +17,20 @@ from tests.lab.bed import Bed
 from overweave.core.command import Result
 from overweave.lab import image, network
 from overweave.lab.box_recipe import MACHINE
-from overweave.lab.recipe import PACKAGES, Recipe
+from overweave.lab.recipe import GENERATORS, MASKED, PACKAGES, Recipe
 from overweave.lab.shell import must, run
 from overweave.lab.waiting import wait_for
 
 NAME, QEMU = "vm", "qemu-system-x86_64"
-BOOT_SECONDS = 1500
+SECONDS = 1500
 CUSTOMIZE = """\
 systemctl enable systemd-networkd.service ssh.service docker.service
 systemctl mask apt-daily.timer apt-daily-upgrade.timer e2scrub_all.timer fstrim.timer
 """
 UNSTABLE = Recipe("sid", (*PACKAGES, *MACHINE, "docker-cli", "wireguard-tools"), CUSTOMIZE, {})
-# Compiling all profiles takes an emulated processor minutes, so a test loads those that it needs.
-MASKED = ("apparmor", "getty@tty1", "serial-getty@ttyS0", "e2scrub_reap", "systemd-networkd-wait-online")
+# An emulated processor takes minutes for these. A test loads the profiles and starts the engine by itself.
+NOT_STARTED = ("apparmor.service", "serial-getty@.service", "systemd-udev-trigger.service", *MASKED)
+LATER = ("docker.service", "containerd.service")
 CABLE = """\
 address flush dev eth0
 link add switch up type bridge
@@ -54,7 +55,7 @@ class VirtualMachine:
             f"-oUserKnownHostsFile={lab.known_hosts}",
             "-oBatchMode=yes",
         )
-        return run("ssh", *login, f"root@{self.address}", "sh -e", stdin=script.encode(), timeout=600)
+        return run("ssh", *login, f"root@{self.address}", "sh -e", stdin=script.encode(), timeout=SECONDS)
 
     def do(self, script: str) -> str:
         result = self.run(script)
@@ -75,14 +76,11 @@ def virtual_machine(bed: Bed) -> Iterator[VirtualMachine]:
             "/etc/hostname": NAME,
             "/etc/hosts": f"127.0.0.1 localhost\n{machine.address} {NAME}\n",
             "/etc/resolv.conf": "",
-            "/etc/systemd/network/lab.network": "[Match]\nName=eth0\n[Network]\n"
-            f"Address={machine.address}/{spec.network.prefixlen}\n",
         }
         _write_disk(disk, root, files)
         stack.callback(network.unplug, spec, number)
         network.plug_in(spec, number)
         must("ip", "-netns", space, "-batch", "-", stdin=CABLE.encode())
-        masks = " ".join(f"systemd.mask={unit}.service" for unit in MASKED)
         qemu = subprocess.Popen(
             (
                 *("setpriv", "--pdeathsig", "KILL", "nsenter", f"--net=/run/netns/{space}", QEMU),
@@ -91,8 +89,8 @@ def virtual_machine(bed: Bed) -> Iterator[VirtualMachine]:
                 *("-drive", f"file={disk},format=raw,if=virtio,cache=unsafe"),
                 *("-nic", "tap,ifname=tap0,script=no,downscript=no,model=virtio-net-pci"),
                 *("-kernel", root / "vmlinuz", "-initrd", root / "initrd.img", "-append"),
-                f"root=/dev/vda rw net.ifnames=0 console=ttyS0 mitigations=off quiet {masks} "
-                "systemd.default_timeout_start_sec=900",
+                f"root=/dev/vda rw net.ifnames=0 ip={machine.address}:::{spec.network.netmask}::eth0:off "
+                f"console=ttyS0 mitigations=off quiet systemd.default_timeout_start_sec={SECONDS}",
             )
         )
         stack.callback(qemu.wait)
@@ -106,16 +104,20 @@ def virtual_machine(bed: Bed) -> Iterator[VirtualMachine]:
 
         def is_up() -> bool:
             assert qemu.poll() is None, "QEMU has ended"
-            return machine.run("systemctl start docker").ok
+            return machine.run("true").ok
 
-        wait_for(is_up, BOOT_SECONDS, "the virtual machine's engine")
+        wait_for(is_up, SECONDS, "ssh to the virtual machine")
         yield machine
 
 
 def _write_disk(disk: Path, root: Path, files: dict[str, str]) -> None:
     must("mke2fs", "-q", "-t", "ext4", "-d", str(root), str(disk), "4G", timeout=600)
-    text = disk.with_name("file")
+    commands = [f"rm /etc/systemd/system/multi-user.target.wants/{unit}" for unit in LATER]
+    commands += ["cd /etc/systemd/system", *(f"symlink {unit} /dev/null" for unit in NOT_STARTED)]
+    commands += ["cd /etc/systemd", "mkdir system-generators", "cd system-generators"]
+    commands += [f"symlink systemd-{name}-generator /dev/null" for name in (*GENERATORS, "ssh")]
     for path, content in files.items():
+        text = disk.with_name(Path(path).name)
         text.write_text(content)
-        commands = f"cd {Path(path).parent}\nrm {Path(path).name}\nwrite {text} {Path(path).name}\n"
-        must("debugfs", "-w", "-f", "-", str(disk), stdin=commands.encode())
+        commands += [f"cd {Path(path).parent}", f"rm {text.name}", f"write {text} {text.name}"]
+    must("debugfs", "-w", "-f", "-", str(disk), stdin="\n".join(commands).encode())

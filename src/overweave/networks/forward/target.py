@@ -92,9 +92,8 @@ def find_first(session: Session, target: Target) -> tuple[Target, list[Backend]]
     """As `find`, with a target that stays in its project. Raises an error that says why there is none."""
     if backends := find(session, target):
         return replace(target, project=backends[0].project), backends
-    hosts = [
-        host for host, may in session.each(session.hosts, lambda h: _may_ask(session, h)).all().items() if may
-    ]
+    may_ask = session.each(session.hosts, lambda host: _may_ask(session, host)).all()
+    hosts = [host for host in may_ask if may_ask[host]]
     listed = session.each(hosts, lambda host: listing(session.hosts[host].engine, host))
     silent = {host: "its engine does not run" for host in session.hosts if host not in hosts}
     silent |= {host: error.message for host, error in listed.errors.items()}
@@ -122,7 +121,8 @@ def _may_ask(session: Session, host: str) -> bool:
 
 
 def _project(one: Attachment) -> str:
-    return one.project or one.swarm_service
+    # A task inherits the labels of an image that Compose has built.
+    return one.swarm_service or one.project
 
 
 def _services_called(
