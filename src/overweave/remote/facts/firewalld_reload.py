@@ -9,7 +9,7 @@ from overweave.core.frozen import frozen
 
 from .question import asks
 
-# By the bus, because each call of firewall-cmd takes a third of a second.
+# By the bus, because its own client is a Python program, which is slow to start.
 _SCRIPT = """\
 name=org.fedoraproject.FirewallD1 path=/org/fedoraproject/FirewallD1
 for kind in Rules Chains Passthroughs; do
