@@ -24,7 +24,7 @@ APART = "FORWARD -s 10.128.0.0/14 -d 10.128.0.0/14 -j DROP"
 @contextmanager
 def cloud(folder, hosts=2, like=("cloud",), engine="28", rules=()):
     """``rules`` are those of the routers' packet filters."""
-    lab = fresh(f"cl{SLOT}", hosts, f"10.95.{SLOT}.0/24", [engine], like=like)
+    lab = fresh(f"cl{SLOT}", hosts, f"10.95.{150 + SLOT}.0/24", [engine], like=like)
     with bed_of(lab, folder) as bed:
         for rule in rules:
             in_routers(bed, f"iptables -w -A {rule}")

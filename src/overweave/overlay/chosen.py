@@ -67,7 +67,7 @@ def explanations(facts: FleetFacts) -> Iterator[str]:
         listed = some([f"{one.host} {one.address} ({one.interface})" for one in alike])
         yield f"chose {listed}: ssh reaches each at another address, and this is {why}"
     if at := [f"{one.host} at {' or '.join(one.endpoints)}" for one in new if one.endpoints]:
-        yield f"the tunnel reaches {some(at)}"
+        yield f"chose the tunnel's endpoints: {some(at)}"
     if facts.bottleneck and facts.bottleneck.mtu == result.mtu and not kept_overlay(facts):
         widest = max(one.mtu for one in underlay_addresses(facts)[0].values())
         yield f"chose the MTU {result.mtu}, although interfaces have {widest}: {result.mtu_why}"
