@@ -324,6 +324,7 @@ class FakeEngine(SwarmPart):
         with self._call(f"pulling image {image}") as refuse:
             if listed_name(image) not in map(listed_name, self._registry):
                 refuse(403, "denied: requested access to the resource is denied")
+            return frozenset({"amd64"})
 
     def pull_image(self, image):
         with self._call(f"pulling image {image}") as refuse:

@@ -9,6 +9,9 @@ from pathlib import Path
 import pytest
 from tests.lab import swarms
 from tests.lab.bed import CHECKOUT, GREEN, NOTHING_TO_DO, SLOT, bed_of, differences, fresh
+from tests.lab.test_images import root_file_system, tags
+
+from overweave.core.model import BUSYBOX, OWN_IMAGE
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(900)]
 FLEETS = {
@@ -60,3 +63,29 @@ def test_a_fleet_of_the_release_is_taken_over_and_destroyed(
         bed.do("host2", "docker rm -f app")
         bed.fab("destroy-overlay", "--yes").ok()
         assert differences(bed.pristine, bed.state()) == []
+
+
+@pytest.mark.parametrize(("release", "engine"), [("5f140571", "28"), ("e8da776", "20.10-consul")])
+def test_anchors_keep_the_default_image_of_the_release(release, engine, tmp_path, tmp_path_factory):
+    former = code_of(release, tmp_path_factory.mktemp("release"))
+    with bed_of(fresh(f"s{SLOT}", 3, f"{swarms.LAN}.0/24", [engine]), tmp_path) as bed:
+        bed.make_bare()
+        before, wanted = bed.state(), bed.wanted()
+        archives = {name: path for name, path in wanted["images"]["archives"].items() if name != bed.image}
+        two = wanted | {"hosts": {name: wanted["hosts"][name] for name in ("host1", "host2")}}
+        # The archive stands in for the registry that the release pulled from.
+        then = two | {"images": {"archives": archives | {BUSYBOX: str(root_file_system(bed))}}}
+        bed.deploy("--backend", "auto", inventory=bed.write("then.yml", then), **former).ok()
+        alive = running(bed)
+
+        now = bed.write("two.yml", two | {"images": {"archives": archives}})
+        assert "image" not in bed.deploy(inventory=now).ok().out
+        assert bed.deploy(inventory=now).ok().out == NOTHING_TO_DO
+        assert running(bed) == alive
+
+        bed.write(bed.inventory.name, wanted | {"images": {"archives": archives}})
+        assert GREEN in bed.fab("add-host", "host3", "--yes").ok().out
+        assert GREEN in bed.fab("validate-overlay", "--new-containers").ok().out
+        assert (tags(bed, "host2"), tags(bed, "host3")) == ([BUSYBOX], [OWN_IMAGE])
+        bed.fab("destroy-overlay", "--yes").ok()
+        assert differences(before, bed.state()) == []

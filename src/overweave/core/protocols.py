@@ -91,9 +91,9 @@ class EngineReader(Protocol):
 
     def images(self) -> list[Json]: ...
 
-    def find_in_registry(self, image: str) -> None:
-        """Raises `EngineError` if the engine can't get the image's manifest from its registry. Engines before
-        17.06 can't be asked, and raise nothing."""
+    def find_in_registry(self, image: str) -> frozenset[str]:
+        """The architectures for which the image's registry has it; none if that is not known, as with engines
+        before 17.06. Raises `EngineError` if the engine can't get its manifest."""
 
     def volumes(self) -> list[Json]: ...
 

@@ -13,12 +13,12 @@ from overweave.core.errors import EngineError, refuse
 from overweave.core.findings import Finding, error, note, refusals
 from overweave.core.grouping import grouped
 from overweave.core.image_names import listed_name
-from overweave.core.model import OWN_IMAGE, Archive
 from overweave.core.printable import one_line
 from overweave.core.protocols import Reader, unless_gone
 from overweave.remote.clients import image_archive
 from overweave.remote.facts.engine import parse_images
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.parsing import text_at
 from overweave.remote.packages import Packages
 from overweave.remote.steps import ProvideImage, Stage, Step, make_plan
 
@@ -28,7 +28,9 @@ from .session import Session
 
 KERNELS = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "armv6l": "arm", "i686": "386"}
 """The architectures that `uname -m` and images call by different names."""
-LACKING_TOOLS = query_script('for tool in tar ldd; do command -v "$tool" > /dev/null || echo "$tool"; done')
+TOOLS = {"tar": "tar", "ldd": "ldd", "docker": "Docker's command-line client"}
+"""What make-image.sh needs besides coreutils, by command."""
+LACKING_TOOLS = query_script('for tool; do command -v "$tool" > /dev/null || echo "$tool"; done', *TOOLS)
 
 
 def of_deployment(session: Session, facts: FleetFacts) -> list[Finding]:
@@ -76,14 +78,21 @@ def problems(session: Session, facts: FleetFacts, steps: Iterable[Step]) -> list
     def of_step(step: ProvideImage) -> Finding | None:
         reader, runs = session.hosts[step.host], facts.hosts[step.host].running
         if step.archive:
-            return _wrong_architecture(reader, step, step.archive, in_archive[step], engine_runs=runs)
-        if step.image == OWN_IMAGE:
-            # Docker's packages bring tar.
+            offered = in_archive[step]
+        elif not step.pulls:
+            # Docker's packages bring these tools.
             return _lacking_tools(reader) if runs else None
-        if not runs:
+        elif not runs:
             seen = f"whether it can pull {step.image} is not known until its engine runs"
             return note("images.pull", seen, host=step.host)
-        return _not_pullable(reader, step)
+        else:
+            try:
+                offered = reader.engine.find_in_registry(step.image)
+            except EngineError as e:
+                seen, fix = step.unavailable(e)
+                return error("images.pull", seen, fix=fix, host=step.host)
+        needed = _unserved(reader, offered, engine_runs=runs)
+        return _wrong_architecture(step, offered, needed) if needed else None
 
     found = session.each(by_host, lambda host: [of_step(step) for step in by_host[host]]).all()
     return [finding for of_host in found.values() for finding in of_host if finding]
@@ -91,7 +100,7 @@ def problems(session: Session, facts: FleetFacts, steps: Iterable[Step]) -> list
 
 def _lacking_tools(reader: Reader) -> Finding | None:
     answer = reader.ask(LACKING_TOOLS)[0].stdout.split()
-    tools = " and ".join(tool for tool in ("tar", "ldd") if tool in answer)
+    tools = " and ".join(name for tool, name in TOOLS.items() if tool in answer)
     if not tools:
         return None
     return error(
@@ -103,38 +112,32 @@ def _lacking_tools(reader: Reader) -> Finding | None:
     )
 
 
-def _wrong_architecture(
-    reader: Reader, step: ProvideImage, archive: Archive, offered: frozenset[str], *, engine_runs: bool
-) -> Finding | None:
+def _unserved(reader: Reader, offered: frozenset[str], *, engine_runs: bool) -> str:
+    """The host's architecture, if an image is ``offered`` only for others; else ""."""
     if not offered:
-        return None
+        return ""
     machine = reader.ask(query("uname", "-m"))[0].stdout.strip()
     needed = KERNELS.get(machine, machine)
     if needed not in offered and engine_runs:
         # Raspberry Pi OS runs a 32-bit engine on a 64-bit kernel.
-        needed = reader.engine.version().get("Arch") or needed
-    needed = one_line(needed, 20)
-    if needed in offered:
-        return None
-    pull = shlex.join(("docker", "pull", "--platform", f"linux/{needed}", step.image))
-    save = shlex.join(("docker", "save", "-o", str(archive.path), step.image))
+        needed = text_at(reader.engine.version(), "Arch") or needed
+    return "" if needed in offered else one_line(needed, 20)
+
+
+def _wrong_architecture(step: ProvideImage, offered: frozenset[str], needed: str) -> Finding:
+    source, fix = "its registry", step.otherwise or "name another image in the inventory"
+    if step.archive:
+        pull = shlex.join(("docker", "pull", "--platform", f"linux/{needed}", step.image))
+        save = shlex.join(("docker", "save", "-o", str(step.archive.path), step.image))
+        source = f"image archive {step.archive.path}"
+        fix = f"run `{pull} && {save}`; hosts of several architectures need an OCI archive that has them all"
     return error(
         "images.architecture",
-        f"image archive {archive.path} has {step.image} for {', '.join(sorted(offered))}, and the host needs "
-        f"{needed}",
+        f"{source} has {step.image} for {', '.join(sorted(offered))}, and the host needs {needed}",
         matters="its containers would end with 'exec format error'",
-        fix=f"run `{pull} && {save}`; hosts of several architectures need an OCI archive that has them all",
+        fix=fix,
         host=step.host,
     )
-
-
-def _not_pullable(reader: Reader, step: ProvideImage) -> Finding | None:
-    try:
-        reader.engine.find_in_registry(step.image)
-    except EngineError as e:
-        seen, fix = step.unavailable(e)
-        return error("images.pull", seen, fix=fix, host=step.host)
-    return None
 
 
 @contextlib.contextmanager
@@ -144,7 +147,8 @@ def lent(session: Session, facts: FleetFacts, wanted: Iterable[ProvideImage]) ->
     # Imported late: preflight does not need the modules that change hosts.
     from .changes import apply_plan
 
-    by_host = grouped((step.host, step) for step in {(s.host, s.image): s for s in wanted}.values())
+    distinct = {(step.host, step.image): step for step in wanted}
+    by_host = grouped((host, step) for (host, _), step in distinct.items())
 
     def lacking(host: str) -> list[ProvideImage]:
         # Not from the facts: since then, another reader may have brought or removed an image.

@@ -1,6 +1,6 @@
 # Argument: the name of the image. Makes it from this host's own `sleep`, with its loader and its libraries,
-# so it fits the host whatever its architecture. `sleep` starts no process and no thread, which the seccomp
-# filter of an old engine forbids to a new libc.
+# so it fits the host whatever its architecture. `sleep` needs no `clone3`, which the seccomp filter
+# of an old engine forbids to a new libc.
 set -eu
 umask 022
 work=$(mktemp -d)
@@ -29,4 +29,5 @@ add "$program" /bin/sleep
 done
 
 tar -cf "$work/image.tar" -C "$work/root" .
-docker import -c 'ENV LD_LIBRARY_PATH=/lib' - "$1" < "$work/image.tar" > /dev/null
+# Through a pipe, since a snap may not read this file. At the socket, whatever context root has chosen.
+cat "$work/image.tar" | docker -H unix:///var/run/docker.sock import -c 'ENV LD_LIBRARY_PATH=/lib' - "$1" > /dev/null

@@ -15,7 +15,7 @@ from overweave.core.model import MANAGER_PORT, Archive, Host
 from overweave.core.printable import one_line
 from overweave.core.protocols import Json, Recorder, unrecorded
 from overweave.remote.facts.engine import parse_images
-from overweave.remote.facts.parsing import nested
+from overweave.remote.facts.parsing import nested, objects, text_at
 
 from . import image_archive
 from .calls import OpenStream, recorded
@@ -82,12 +82,18 @@ class EngineApi:
         with self._call("listing images") as client:
             return list(client.images())
 
-    def find_in_registry(self, image: str) -> None:
+    def find_in_registry(self, image: str) -> frozenset[str]:
         doing = f"pulling image {image}"
         try:
             with self._call(doing) as client:
-                if client.has_version(FIRST_TO_ASK_REGISTRIES):
-                    client.find_in_registry(listed_name(image))
+                if not client.has_version(FIRST_TO_ASK_REGISTRIES):
+                    return frozenset()
+                platforms = objects(nested(client.find_in_registry(listed_name(image)), "Platforms"))
+                # buildx notes under "unknown" how it built the image.
+                return frozenset(one_line(text_at(p, "architecture"), 20) for p in platforms) - {
+                    "",
+                    "unknown",
+                }
         except EngineSilent as e:
             raise EngineError(f"{doing}: its registry does not answer", host=self._host.name) from e
 

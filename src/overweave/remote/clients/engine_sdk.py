@@ -55,11 +55,11 @@ class Client(StreamSession, docker.APIClient):  # type: ignore[misc]
     def get_json(self, path: str) -> Json:
         return self._result(self._get(self._url(path)), json=True)
 
-    def find_in_registry(self, image: str) -> None:
+    def find_in_registry(self, image: str) -> Json:
         """With the operator's login, as a pull has it."""
         login = docker.auth.get_config_header(self, docker.auth.resolve_repository_name(image)[0])
         url, headers = self._url("/distribution/{0}/json", image), {"X-Registry-Auth": login} if login else {}
-        self._raise_for_status(self._get(url, headers=headers, timeout=REGISTRY_SECONDS))
+        return self._result(self._get(url, headers=headers, timeout=REGISTRY_SECONDS), json=True)
 
     def send_json(self, path: str, body: Mapping[str, Json], **params: Any) -> Json:
         response = self._post_json(self._url(path), data=dict(body), params=params)

@@ -21,6 +21,7 @@ from tests.contract.oci import COMMON, layers_for, layout, tar_of
 from overweave.core.errors import EngineError, UsageError
 from overweave.core.model import Access, Archive, Host
 from overweave.remote.clients.engine import EngineApi
+from overweave.remote.clients.image_archive import architectures
 
 HEX = "3a" * 32
 FULL = "write /var/lib/docker/tmp/GetImageBlob1: no space left on device"
@@ -29,13 +30,15 @@ FULL = "write /var/lib/docker/tmp/GetImageBlob1: no space left on device"
 @dataclass
 class State:
     """``images`` are those that the engine lists. ``registry``: what it can pull, as (repository, tag or
-    digest). ``fails`` is the error with which a pull, a load or an import ends."""
+    digest). ``fails`` is the error with which a pull, a load or an import ends. ``deprecated``: it is also
+    in the field that API 1.48 has deprecated."""
 
     images: list[dict] = field(default_factory=list)
     registry: set[tuple[str, str]] = field(
         default_factory=lambda: {("busybox", v) for v in ("1.36", "latest", f"sha256:{HEX}")}
     )
     fails: str = ""
+    deprecated: bool = True
     loaded: list[dict] = field(default_factory=list)
     asked: list[str] = field(default_factory=list)
 
@@ -71,6 +74,8 @@ class Engine(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         if self.path == "/_ping" or self.path.endswith("/version"):
             self.reply({"ApiVersion": "1.41", "Arch": "arm64"})
+        elif self.path == "/v1.41/distribution/busybox:1.36/json":
+            self.reply({"Platforms": [{"architecture": name} for name in ("amd64", "unknown", "arm64")]})
         else:
             assert urlsplit(self.path).path == "/v1.41/images/json"
             self.reply(self.state.images)
@@ -94,7 +99,8 @@ class Engine(http.server.BaseHTTPRequestHandler):
             digest = ":" in given["tag"]
             name = f"{given['fromImage']}{'@' if digest else ':'}{given['tag']}"
             self.list(**({"RepoDigests": [name]} if digest else {"RepoTags": [name]}))
-        error = {"errorDetail": {"message": self.state.fails}, "error": self.state.fails}
+        error = {"errorDetail": {"message": self.state.fails}}
+        error |= {"error": self.state.fails} if self.state.deprecated else {}
         self.reply(begun, *([error] if self.state.fails else []), chunked=True)
 
     def list(self, **names):
@@ -130,8 +136,13 @@ def load(engine, image, archive):
     assert progress[-1][0] == progress[-1][1]
 
 
-def test_a_pull_that_fails_after_it_began_is_an_error(engine, server):
-    server.fails = FULL
+def test_the_engine_says_for_which_architectures_a_registry_has_an_image(engine):
+    assert engine.find_in_registry("docker.io/library/busybox:1.36") == {"amd64", "arm64"}
+
+
+@pytest.mark.parametrize("deprecated", [True, False])
+def test_a_pull_that_fails_after_it_began_is_an_error(engine, server, deprecated):
+    server.fails, server.deprecated = FULL, deprecated
     with pytest.raises(EngineError) as caught:
         engine.pull_image("busybox:1.36")
     assert caught.value.message == f"pulling image busybox:1.36: {FULL}"
@@ -245,3 +256,38 @@ def test_an_image_with_a_digest_comes_from_no_archive(engine, server, tmp_path):
     )
     assert caught.value.hint == "name the image by a tag, such as busybox:1.36"
     assert server.asked == []
+
+
+def saved(config):
+    manifest = json.dumps([{"Config": "c", "RepoTags": ["busybox:1.36"], "Layers": []}]).encode()
+    return {"manifest.json": manifest, "c": json.dumps(config).encode()}
+
+
+def elf(order, machine):
+    return b"\x7fELF\2" + order + bytes(12) + machine
+
+
+@pytest.mark.parametrize(
+    ("files", "found"),
+    [
+        (saved({"architecture": "arm64"}), {"arm64"}),
+        (saved({}), set()),
+        ({"bin/script": b"#!", "bin/sh": elf(b"\1", b"\xb7\0")}, {"arm64"}),
+        ({"bin/sh": elf(b"\2", b"\0\x16")}, {"s390x"}),
+        ({"bin/sh": b"#"}, set()),
+    ],
+)
+def test_an_archive_says_its_architecture(tmp_path, files, found):
+    assert architectures("busybox:1.36", tar(tmp_path / "x.tar", files)) == found
+
+
+def test_what_containerd_saves_serves_each_architecture_that_it_had_pulled(engine, server, tmp_path):
+    with tarfile.open(layout(tmp_path / "x.tar", "amd64", "arm64", "s390x").path) as whole:
+        files = {member.name: whole.extractfile(member).read() for member in whole}
+    of_s390x = hashlib.sha256(gzip.compress(layers_for("s390x")[0], mtime=0)).hexdigest().encode()
+    pulled = {name: data for name, data in files.items() if of_s390x not in data}
+    archive = tar(tmp_path / "x.tar", saved({"architecture": "amd64"}) | pulled)
+    assert architectures("busybox:1.36", archive) == {"amd64", "arm64"}
+    load(engine, "busybox:1.36", archive)
+    (loaded,) = server.loaded
+    assert json.loads(loaded["files"][loaded["Config"]])["architecture"] == "arm64"
