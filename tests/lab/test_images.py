@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import tarfile
 from pathlib import Path
@@ -22,7 +23,10 @@ IN_REGISTRY = "127.0.0.1:5000/busybox:1"
 NO_HUB = "echo 127.0.0.1 registry-1.docker.io >> /etc/hosts"
 CONTAINERD = """\
 echo '{"features": {"containerd-snapshotter": true}}' > /etc/docker/daemon.json
-systemctl restart docker
+systemctl stop docker containerd
+# A lab host's root is an overlay, which can't hold another.
+mount -t tmpfs tmpfs /var/lib/containerd
+systemctl start containerd docker
 docker info | grep -q containerd.snapshotter
 """
 # As RHEL's coreutils-single: a script for a multi-call binary.
@@ -38,7 +42,7 @@ def root_file_system(bed):
     path = bed.folder / "tree.tar"
     with tarfile.open(bed.wanted()["images"]["archives"][bed.image]) as tar:
         (saved,) = json.load(tar.extractfile("manifest.json"))
-        path.write_bytes(tar.extractfile(saved["Layers"][0]).read())
+        path.write_bytes(gzip.decompress(tar.extractfile(saved["Layers"][0]).read()))
     return path
 
 
