@@ -158,7 +158,7 @@ def test_rules_follow_the_hosts_and_survive_a_reload_and_a_reboot(closed):
     assert not any(reaches(bed, "host4", name) for name in ("host1", "host2", "host3"))
     of_three = rules(bed, "host1", "host2", "host3")
 
-    assert "12 of 12 directed pairs green" in bed.fab("add-host", "host4", "--yes").ok().said
+    assert "12 of 12 directed pairs green" in bed.fab("add-host", "host4", "--yes").ok().out
     assert "2377" not in bed.do("host4", "iptables -S")
     assert bed.deploy().ok().out == NOTHING_TO_DO
 

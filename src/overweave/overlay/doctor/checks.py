@@ -11,7 +11,6 @@ from overweave.remote.facts.live import Live
 
 from . import containers, endpoints, engines, forwarding, from_preflight, leftovers, monitors, tunnel
 from .fault import Fault
-from .firewall import with_missing_rules
 from .places import Places, find
 
 Check = Callable[[Live, Places], Iterable[Fault]]
@@ -44,4 +43,8 @@ def faults(live: Live) -> list[Fault]:
     places = find(live)
     checks = merged(CHECKS, backend_of(live.fleet).checks.doctor())
     all_faults = [fault for check in (*OF_A_TUNNEL, *checks) for fault in check(live, places)]
-    return sorted(with_missing_rules(all_faults, live), key=lambda fault: rank(fault.finding))
+    if live.fleet.open_firewall:
+        from .firewall import with_missing_rules
+
+        all_faults = list(with_missing_rules(all_faults, live))
+    return sorted(all_faults, key=lambda fault: rank(fault.finding))

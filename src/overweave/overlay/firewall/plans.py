@@ -13,7 +13,7 @@ from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
 from overweave.overlay.addresses import own_addresses
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.openings import Openings, Place
+from overweave.remote.facts.openings import OUT, Openings, Place
 from overweave.remote.facts.parsing import ip
 from overweave.remote.firewall.opening import place_for
 from overweave.remote.firewall.rules import Tool
@@ -56,7 +56,7 @@ def _gap(needs: Needs, name: str) -> Gap | None:
             place = place_for(dropped, traffic, firewall)
             places |= {(place, traffic)} if place else set()
             drops, beyond = drops or dropped.certain, beyond or (dropped.certain and not place)
-    wanted = replace(recorded | needed, places=frozenset(places))
+    wanted = _at(recorded | needed, frozenset(places))
     if not wanted or (wanted == recorded and not lacking):
         return None
     if not recorded:
@@ -66,6 +66,13 @@ def _gap(needs: Needs, name: str) -> Gap | None:
     else:
         why = "the fleet needs more than Overweave's rules let through"
     return Gap(ChangeFirewall(name, why, recorded, wanted), drops, beyond)
+
+
+def _at(needed: Openings, places: frozenset[tuple[Place, str]]) -> Openings:
+    """Without what none of the places uses: a change of that would be a step that changes no rule."""
+    sends = any(traffic == OUT for _, traffic in places)
+    used = replace(needed, places=places, peer_ports=needed.peer_ports if sends else frozenset())
+    return used if places else Openings()
 
 
 def _as_saved(place: Place, saved: Mapping[tuple[Tool, str, str, str], str]) -> Place:
@@ -107,7 +114,7 @@ def _closings(facts: FleetFacts, opened: Plan, gone: Collection[str] | None) -> 
             wanted = replace(now, peers=now.peers & (needed.peers | (held - leaving)))
         else:
             places = frozenset(one for one in now.places if one[1] in needs.traffic(name))
-            wanted = replace(needed, places=places) if places else Openings()
+            wanted = _at(needed, places)
         if wanted != now:
             yield ChangeFirewall(name, "the fleet needs less than before", now, wanted)
 
