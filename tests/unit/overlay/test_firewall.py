@@ -87,6 +87,13 @@ def test_an_encrypted_network_needs_esp_and_a_closed_output_the_ports_of_the_pee
     }
 
 
+def test_the_tunnel_is_opened_although_the_rules_for_the_hosts_addresses_still_let_the_overlay_in():
+    own = ["-A INPUT -s 10.0.0.12/31 -j ACCEPT", DROP]
+    assert lines(opening(asked(moved().facts(), host1=own))) == {
+        "host1": "let iptables pass all from overweave0"
+    }
+
+
 def test_a_tunnel_needs_only_its_port_and_its_interface():
     assert lines(opening(asked(moved().facts(), host1=[DROP]))) == {
         "host1": "let iptables pass udp 51820 from 10.0.0.12/31; all from overweave0"

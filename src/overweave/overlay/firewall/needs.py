@@ -14,6 +14,7 @@ from overweave.overlay.backend import backend_of
 from overweave.overlay.preflight.firewall_tunnel import as_it_will_run
 from overweave.overlay.preflight.needed_ports import needs_by_host, peer_need, vxlan_udp_port
 from overweave.overlay.tunnel.connections import unnamed_peers
+from overweave.overlay.tunnel.interface import inner_addresses
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.openings import ESP, IN, OUT, RELAY, TUNNEL_IN, TUNNEL_OUT, Openings
@@ -129,7 +130,7 @@ class Needs:
             peers, ports = samples(tables, needed.peers), needed.peer_ports if outgoing else needed.ports
         else:
             owns = [(self._inside[name].address, INTERFACE)] if name in self._inside else []
-            peers = samples(tables, (at for other, at in self._inside_addresses.items() if other != name))
+            peers = samples(tables, (at for other, at in self._inside_addresses if other != name))
             ports = self._overlay_ports[name]
         for (address, interface), peer, port in ((o, a, p) for o in owns for a in peers for p in ports):
             own = ip_address(address)
@@ -139,5 +140,7 @@ class Needs:
                 yield Packet(port.protocol, *ends, port.number, interface, outgoing, forwarded_to=leaves)
 
     @cached_property
-    def _inside_addresses(self) -> dict[str, Address]:
-        return {name: ip_address(own.address) for name, own in self._inside.items()}
+    def _inside_addresses(self) -> list[tuple[str, Address]]:
+        """A host that keeps its own address has two. Our rules for that one go when it has moved in."""
+        advertised = ((name, own.address) for name, own in self._inside.items())
+        return [(name, ip_address(at)) for name, at in (*inner_addresses(self.facts).items(), *advertised)]
