@@ -95,20 +95,31 @@ restore_defaults() { # ZONE: unless the user has changed it, too
   fi
   rm "$folder/$1.zone"
 }
+set_rich_rules() { # ZONE RULE…: at once. For each --add-rich-rule, the daemon would check and write the whole zone.
+  bus=org.fedoraproject.FirewallD1
+  zone=$(busctl call $bus /org/fedoraproject/FirewallD1/config $bus.config getZoneByName s "$1" | cut -d '"' -f 2)
+  shift
+  busctl --timeout=300 call $bus "$zone" $bus.config.zone setRichRules as $# "$@"
+}
 in_zone() { # ZONE RULES
   find_firewalld || return 0
   for configuration in ${firewalld_runs:+running} permanent; do
     # A zone that is gone has no rules to remove.
-    found=$($configuration --zone="$1" --list-rich-rules) || [ ! "$2" ] || [ "$mode" = check ] || exit
-    found=$(lines "$found" | grep '^rule priority="-4789" ' || :)
+    all=$($configuration --zone="$1" --list-rich-rules) || [ ! "$2" ] || [ "$mode" = check ] || exit
+    found=$(lines "$all" | grep '^rule priority="-4789" ' || :)
     if [ "$mode" = check ]; then
       report "the $configuration zone $1 of firewalld" "$2" "$found"
       continue
     fi
     new=$(without "$2" "$found" | sed 's/^/--add-rich-rule=/')
     old=$(without "$found" "$2" | sed 's/^/--remove-rich-rule=/')
-    [ ! "$new" ] || { note_defaults "$1" && $configuration --zone="$1" $new; }
-    [ ! "$old" ] || $configuration --zone="$1" $old
+    [ ! "$new" ] || note_defaults "$1"
+    if [ "$configuration${firewalld_runs}" = permanentyes ] && [ "$(lines "$new$IFS$old" | wc -l)" -gt 20 ]; then
+      set_rich_rules "$1" $(without "$all" "$found") $2
+    else
+      [ ! "$new" ] || $configuration --zone="$1" $new
+      [ ! "$old" ] || $configuration --zone="$1" $old
+    fi
   done
   [ "$2" ] || [ "$mode" = check ] || restore_defaults "$1"
 }
