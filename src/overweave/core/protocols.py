@@ -80,8 +80,9 @@ class EngineReader(Protocol):
 
     def networks(self) -> list[Json]: ...
 
-    def network(self, name: str) -> Json:
-        """One network with its containers. Raises `EngineError` (404) if there is none."""
+    def network(self, name: str, *, verbose: bool = False) -> Json:
+        """One network with its containers, and if ``verbose`` with those of a swarm's other nodes. Raises
+        `EngineError` (404) if there is none."""
 
     def containers(self) -> list[Json]:
         """All containers, running or stopped."""

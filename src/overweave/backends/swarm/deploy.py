@@ -13,7 +13,7 @@ from overweave.core.engine_versions import version
 from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6, with_port
 from overweave.core.model import Fleet
-from overweave.overlay import address_unit, boot_unit
+from overweave.overlay import address_unit, anchor, boot_unit
 from overweave.overlay.addresses import Advertise
 from overweave.overlay.free_subnets import swarm_pool
 from overweave.overlay.images import provide_images
@@ -42,6 +42,7 @@ from overweave.remote.steps import (
     Step,
     make_plan,
 )
+from overweave.remote.steps.swarm_network import EndReservation, ReserveAddresses, SpreadNames
 
 from . import nodes as swarm_nodes
 from .endpoints import control_addresses, manager_ports
@@ -49,6 +50,10 @@ from .managers import active_managers, with_managers
 
 FIRST_WITH_INGRESS = (17, 5)
 """The first engines whose ingress network can be replaced."""
+FIRST_WITH_NODE_ADDRESSES = (18, 9)
+"""The first engines whose node gets an address on a network only when it has a task there."""
+TOLD_DIRECTLY = 4
+"""An engine gossips to three others at once, so in a fleet of this size no news depends on chance."""
 
 
 @frozen
@@ -98,6 +103,19 @@ class SwarmPlanner(Planner):
             for name, member in members.items()
             if member.there and member.manager != self._will_manage(name)
         ]
+
+    @cached_property
+    def starts_afresh(self) -> bool:
+        """Whether the swarm is new, so that it has nothing but what this plan creates, and its engines are
+        recent enough for the steps around its first containers."""
+        oldest = min(version(engine.version) for engine in self.facts.engines.values())
+        return not self.manager_now and self.creates_network and oldest >= FIRST_WITH_NODE_ADDRESSES
+
+    @property
+    def reserves(self) -> bool:
+        """For a moment, a host has three addresses: for its node, its reservation and its anchor."""
+        hosts = len(self.fleet.names)
+        return self.starts_afresh and hosts > 1 and self.fleet.network.subnet.num_addresses > 4 * hosts
 
     def existing_networks(self) -> dict[str, NetworkFact]:
         """Local ones go earlier, in `remove_local_networks`."""
@@ -234,6 +252,29 @@ def change_autolock(planner: SwarmPlanner) -> Iterator[Stage]:
         yield Stage("lock of managers", (ChangeAutolock(planner.via, why, wanted),))
 
 
+def reserve_addresses(planner: SwarmPlanner) -> Iterator[Stage]:
+    """Give each node of a new swarm its address on the network, before the anchors ask for theirs."""
+    if planner.reserves:
+        fleet, why = planner.fleet, "a container that comes before its node's address hangs for 20 s"
+        step = ReserveAddresses(planner.via, why, fleet.network.name, fleet.images.probe, len(fleet.names))
+        yield Stage("addresses of nodes", (step,))
+
+
+def spread_names(planner: SwarmPlanner) -> Iterator[Stage]:
+    """Make sure that each engine of a new swarm has heard of all anchors."""
+    fleet = planner.fleet
+    if planner.starts_afresh and len(fleet.names) > TOLD_DIRECTLY:
+        anchors = {name: anchor.name(fleet, name) for name in fleet.names}
+        why = "an engine that misses one in the gossip learns of it up to a minute later"
+        yield Stage("names", (SpreadNames("", why, fleet.network.name, anchors),))
+
+
+def end_reservation(planner: SwarmPlanner) -> Iterator[Stage]:
+    """Remove the service that has reserved the addresses."""
+    if planner.reserves:
+        yield Stage("end of the reservation", (EndReservation(planner.via, "the anchors keep the addresses"),))
+
+
 def demote_managers(planner: SwarmPlanner) -> Iterator[Stage]:
     """Demote managers that are not wanted any more, one by one."""
     for step in planner.roles:
@@ -259,7 +300,10 @@ PHASES = (
     change_autolock,
     remove_old_network,
     create_network,
+    reserve_addresses,
     run_anchors,
+    spread_names,
+    end_reservation,
     demote_managers,
 )
 

@@ -66,9 +66,9 @@ class EngineApi:
         with self._call("listing networks") as client:
             return list(client.networks())
 
-    def network(self, name: str) -> Json:
+    def network(self, name: str, *, verbose: bool = False) -> Json:
         with self._call(f"inspecting network {name}") as client:
-            return client.inspect_network(name)
+            return client.inspect_network(name, verbose=verbose or None)
 
     def containers(self) -> list[Json]:
         with self._call("listing containers") as client:

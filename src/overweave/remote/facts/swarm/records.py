@@ -14,7 +14,7 @@ from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.networks import plugs
-from overweave.remote.facts.parsing import objects, reading_answer, text
+from overweave.remote.facts.parsing import nested, objects, reading_answer, text
 from overweave.remote.facts.store.records import Endpoint, Network, Records, Subnet
 
 INGRESS = "ingress"
@@ -48,6 +48,16 @@ def own(engine: EngineReader, engine_facts: Engine | Absent, locator: str) -> Ow
             peers[network.id] = frozenset(text(peer.get("IP")) for peer in objects(answer.get("Peers")))
             endpoints += _balancers(answer, network.id, locator)
     return Own(tuple(endpoints), peers)
+
+
+def known_names(engine: EngineReader, network: str) -> frozenset[str]:
+    """The endpoints on a network that the engine has heard of in the gossip, by name."""
+    answer = engine.network(network, verbose=True)
+    with reading_answer(
+        f"the engine's answer about network {network} can't be read", f"`docker network inspect -v {network}`"
+    ):
+        # Plain containers are the tasks of a service without a name.
+        return frozenset(text(task["Name"]) for task in objects(nested(answer, "Services", "", "Tasks")))
 
 
 def _balancers(answer: Json, network: str, locator: str) -> list[Endpoint]:

@@ -1,0 +1,128 @@
+"""Steps around the first containers on a swarm's new network. Each avoids a long wait inside the engines."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+
+from overweave.core.frozen import frozen
+from overweave.core.model import PROBE_LABEL
+from overweave.core.protocols import EngineReader, unless_gone
+from overweave.core.waiting import holds_within
+from overweave.remote.facts.parsing import nested
+from overweave.remote.facts.swarm.records import known_names
+from overweave.remote.undo import UndoRecord
+
+from .base import MeshStep, SwarmChange
+from .context import RETRY_SECONDS, StepContext
+
+RESERVATION = "overweave-reservation"
+GOSSIP_SECONDS = 2.0
+"""An engine repeats news eight times, 0.2 s apart. What has not arrived by then is lost."""
+ROUNDS = 3
+
+
+@frozen
+class ReserveAddresses(SwarmChange):
+    """Have the leader give each of the swarm's ``nodes`` its address on a network. ``host`` is a manager's.
+
+    A node gets that address after its first task there, and the task may arrive first if the leader has
+    others to store. The engine then rejects a plain container's task ("failed to find a load balancer IP"),
+    and its start hangs for 20 s (swarmkit#2725). The tasks of a global service cause the same allocation.
+    These never run, because no node has their platform.
+    """
+
+    network: str
+    image: str
+    nodes: int
+
+    def __str__(self) -> str:
+        return f"reserve an address on {self.network} for each node, with service {RESERVATION}"
+
+    def run(self, context: StepContext) -> None:
+        engine = context.engine(self.host)
+        spec = {
+            "Name": RESERVATION,
+            "Labels": {PROBE_LABEL: RESERVATION},
+            "TaskTemplate": {
+                "ContainerSpec": {"Image": self.image},
+                "Placement": {"Platforms": [{"OS": "none"}]},
+                "Networks": [{"Target": self.network}],
+            },
+            "Mode": {"Global": {}},
+            "EndpointSpec": {"Mode": "dnsrr", "Ports": []},
+        }
+        service = engine.create_service(spec)
+
+        def allocated() -> bool:
+            states = [nested(task, "Status", "State") for task in engine.tasks(service)]
+            return len(states) - states.count("new") >= self.nodes
+
+        # The leader allocates in order, so the nodes now come before any container. It only saves time.
+        holds_within(RETRY_SECONDS, allocated, context.clock, interval=0.01)
+
+
+@frozen
+class EndReservation(SwarmChange):
+    """Nodes that have a container on the network keep their address."""
+
+    def __str__(self) -> str:
+        return f"remove service {RESERVATION}"
+
+    def run(self, context: StepContext) -> None:
+        context.engine(self.host).remove_service(RESERVATION)
+
+
+@frozen
+class SpreadNames(MeshStep):
+    """``anchors`` has, by host, the name of its only container on ``network``.
+
+    An engine announces by gossip that it has joined a network, and by chance one of the others may not hear
+    it. That one ignores all its containers until two full exchanges have passed, each due every 30 s
+    (networkdb, ``handleTableEvent``). An engine that leaves the network and joins again announces it again.
+    """
+
+    network: str
+    anchors: Mapping[str, str]
+
+    @property
+    def hosts(self) -> tuple[str, ...]:
+        return tuple(self.anchors)
+
+    def __str__(self) -> str:
+        return f"wait until all {len(self.anchors)} engines know the anchors, and restart any that one misses"
+
+    def run(self, context: StepContext) -> None:
+        """What stays unknown is left to the proof, which finds the cause."""
+        for _ in range(ROUNDS):
+            missed = set().union(*context.each(self.anchors, partial(self._missed_by, context)).values())
+            # So many are no chance.
+            if not missed or len(missed) > len(self.anchors) // 2:
+                return
+            context.each(sorted(missed), partial(self._join_again, context))
+
+    def _missed_by(self, context: StepContext, host: str) -> set[str]:
+        missed = set(self.anchors) - {host}
+
+        def knows_all() -> bool:
+            known = known_names(context.engine(host), self.network)
+            missed.difference_update(other for other, name in self.anchors.items() if name in known)
+            return not missed
+
+        holds_within(GOSSIP_SECONDS, knows_all, context.clock, interval=0.2)
+        return missed
+
+    def _join_again(self, context: StepContext, host: str) -> None:
+        engine, anchor = context.engine(host), self.anchors[host]
+        context.progress(host, f"restart {anchor}: another engine has missed it in the gossip")
+        engine.stop_container(anchor)
+        holds_within(RETRY_SECONDS, lambda: _has_left(engine, self.network), context.clock)
+        context.retry(lambda: engine.start_container(anchor))
+
+    def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
+        return ()
+
+
+def _has_left(engine: EngineReader, network: str) -> bool:
+    """A worker forgets the network. A manager still shows the swarm's record, which has no peers."""
+    return not (unless_gone(engine.network, network) or {}).get("Peers")
