@@ -29,6 +29,7 @@ from .tools import (
     ansible_folder,
     commit_of,
     install_revision,
+    tools_for,
 )
 
 MODES = ("startup", "growth", "check", "monitor", "churn")
@@ -42,6 +43,11 @@ reading of all gossip and the memory of the tool, next to a bare ssh script and 
 whether the targets are met. Ansible is installed into the user's cache, from the package index, at the
 first run. `script` starts one open Consul. `same-store` is that script with the store that Overweave runs:
 three servers, tokens and certificates. It needs OpenSSL 3.
+
+With --engine 26 or 28, the script and Ansible's community.docker make a swarm with as many managers as
+Overweave, the network and a container on each host, and ping every pair by name. All three upload the same
+image. Ansible's hosts get the docker SDK before the clock starts. A run that fails is shown, and is in no
+median. From 5 runs on, the slowest deployment has a target, too.
 
 The working tree and a git revision in turns, with ratios: scripts/bench --against main --engine 28
 A large fleet, with the tool's peak memory: scripts/bench --hosts 100 --engine 28 --tools overweave --runs 1
@@ -85,16 +91,20 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--runs", type=int, default=5, help="of each (default: 5)")
     others = parser.add_mutually_exclusive_group()
     others.add_argument(
-        "--tools", type=chosen, default=TOOLS, help=f"default: {','.join(TOOLS)}; also: {ENCRYPTED}"
+        "--tools",
+        type=chosen,
+        help=f"default: those of {','.join(TOOLS)} that fit the engine; also: {ENCRYPTED}",
     )
     others.add_argument(
         "--against", type=revision, metavar="REVISION", help="compare with this revision of Overweave"
     )
     parser.add_argument(
-        "--engine", choices=RECIPES, default=DEFAULT, help="of the hosts, for Overweave alone"
+        "--engine", choices=RECIPES, default=DEFAULT, help="of the hosts (default: %(default)s)"
     )
     parser.add_argument("--delay", type=float, default=0, metavar="MS", help="at each host; not with --soak")
-    parser.add_argument("--anchors", action="store_true", help="the others leave a container per host, too")
+    parser.add_argument(
+        "--anchors", action="store_true", help="with Consul, the others leave a container per host, too"
+    )
     parser.add_argument(
         "--soak", type=int, metavar="N", help="N clean deployments in a row: all must be green"
     )
@@ -113,10 +123,11 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
         if wanted.soak or wanted.curve or wanted.inventory:
             parser.error("--against does not go with --soak, --curve or --inventory")
         wanted.tools = (BEFORE, OVERWEAVE)
-    if wanted.engine != DEFAULT and (wanted.soak or not {*wanted.tools} <= {OVERWEAVE, ENCRYPTED, BEFORE}):
-        parser.error(
-            f"--engine needs --tools {OVERWEAVE} or {ENCRYPTED}, and no --soak: the others use Consul"
-        )
+    wanted.tools = wanted.tools or tools_for(wanted.engine)
+    if unfit := {*wanted.tools} - {*tools_for(wanted.engine), ENCRYPTED, BEFORE}:
+        parser.error(f"--engine {wanted.engine} does not go with {', '.join(sorted(unfit))}")
+    if wanted.soak and wanted.engine != DEFAULT:
+        parser.error("--engine does not go with --soak")
     if bed.is_taken():
         parser.error(f"a lab '{bed.NAME}' is up: `fab lab.down --name {bed.NAME}` first")
     return wanted

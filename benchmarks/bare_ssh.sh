@@ -15,29 +15,8 @@ first=$1
 shift
 others=("$@")
 
-scratch=$(mktemp -d)
-ssh=(ssh -q -i "$key" -o "UserKnownHostsFile=$known_hosts" -o BatchMode=yes
-  -o ControlMaster=auto -o "ControlPath=$scratch/%h" -o ControlPersist=60 -l root)
-hang_up() {
-  for address in "${addresses[@]}"; do "${ssh[@]}" -O exit "$address" || true; done
-  rm -rf "$scratch"
-}
-trap hang_up EXIT
-
-on() { "${ssh[@]}" "$1" "$2"; }
-
-# each DO ADDRESS...: side by side; fails with the first that fails.
-each() {
-  local address pid pids=()
-  for address in "${@:2}"; do
-    "$1" "$address" &
-    pids+=($!)
-  done
-  for pid in "${pids[@]}"; do wait "$pid"; done
-}
-
-# A master that goes to the background would hold the caller's output open.
-connect() { on "$1" true </dev/null >/dev/null 2>&1; }
+# shellcheck source=benchmarks/ssh.sh
+. "$(dirname "$0")/ssh.sh"
 
 # configure ADDRESS [STORE]
 configure() {
@@ -49,8 +28,6 @@ configure() {
 }
 
 restart() { on "$1" 'systemctl daemon-reload && systemctl restart docker'; }
-
-upload() { on "$1" 'docker load -q' <"$2" >/dev/null; }
 
 run_store() {
   on "$first" "docker run -d --name consul --net host --restart always -v consul:/consul/data \

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from overweave.core.model import Fleet
 from overweave.inventory import load
-from overweave.lab import Lab, faults
+from overweave.lab import Lab, LabHost, faults
 from overweave.lab.recipe import DEFAULT
 
 NAME, SUBNET = "bench", "10.98.0.0/24"
@@ -18,15 +18,24 @@ SETTLE = 3
 
 
 @contextlib.contextmanager
-def hosts(count: int, subnet: str, engine: str = DEFAULT, delay: float = 0) -> Iterator[tuple[Fleet, Path]]:
+def hosts(
+    count: int,
+    subnet: str,
+    engine: str = DEFAULT,
+    delay: float = 0,
+    prepare: Callable[[LabHost], None] | None = None,
+) -> Iterator[tuple[Fleet, Path]]:
     """``count`` hosts that were just booted, and the file of their inventory. Every packet that one of them
     sends is late by ``delay`` milliseconds."""
     lab = Lab.up(NAME, count, subnet=subnet, engines=(engine,))
     try:
         file = lab.spec.folder / "inventory.yml"
         lab.write_inventory(file)
-        for host in lab.hosts if delay else ():
-            faults.netem(host, delay_ms=delay)
+        for host in lab.hosts:
+            if prepare:
+                prepare(host)
+            if delay:
+                faults.netem(host, delay_ms=delay)
         time.sleep(SETTLE)
         yield load.load_fleet(file), file
     finally:

@@ -8,7 +8,9 @@ and ends.
 from __future__ import annotations
 
 import json
+import subprocess
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -19,7 +21,17 @@ from overweave.core.model import Fleet
 from overweave.lab.recipe import DEFAULT
 
 from . import bed, gossip, process
-from .tools import BEFORE, OVERWEAVE, SCRIPTS, Command, deploy, fab
+from .tools import (
+    ANSIBLE,
+    BEFORE,
+    OVERWEAVE,
+    SCRIPTS,
+    SWARM_ENGINES,
+    Command,
+    deploy,
+    fab,
+    install_docker_sdk,
+)
 
 DEPLOY, AGAIN, PROOF, GOSSIP, MEMORY = "deploy", "again", "proof", "gossip", "memory"
 UNITS = {DEPLOY: "s", AGAIN: "s", PROOF: "s", GOSSIP: "s", MEMORY: "MB"}
@@ -38,13 +50,18 @@ class Failed(Exception):
 
 @dataclass
 class Series:
-    """``figures`` has the values of all runs by tool and figure, ``failed`` how many ended red, by tool."""
+    """By tool and figure, ``figures`` has the values of the good runs, and ``failures`` counts the others."""
 
     hosts: int
     figures: dict[tuple[str, str], list[float]] = field(default_factory=dict)
-    failed: dict[str, int] = field(default_factory=dict)
+    failures: Counter[tuple[str, str]] = field(default_factory=Counter)
     engine: str = DEFAULT
     delay: float = 0
+
+    @property
+    def failed(self) -> dict[str, int]:
+        """How many runs have failed, by tool."""
+        return Counter(tool for tool, _ in self.failures.elements())
 
     def add(self, tool: str, found: Mapping[str, float]) -> None:
         for name, value in found.items():
@@ -59,8 +76,15 @@ class Series:
             "hosts": self.hosts,
             "failed": self.failed,
             "figures": [
-                {"tool": tool, "what": name, "unit": UNITS[name], "median": median(values), "runs": values}
-                for (tool, name), values in self.figures.items()
+                {
+                    "tool": tool,
+                    "what": name,
+                    "unit": UNITS[name],
+                    "median": self.median(tool, name),
+                    "runs": self.figures.get((tool, name), []),
+                    "failed": self.failures[tool, name],
+                }
+                for tool, name in dict.fromkeys((*self.figures, *self.failures))
             ],
         }
 
@@ -77,22 +101,28 @@ def measure(
     tell: Callable[[str], None],
     before: Path | None = None,
 ) -> Series:
-    """All figures of ``runs`` rounds. A failure is printed and counted. ``before`` is where the tool
-    `BEFORE` is installed."""
+    """All figures of ``runs`` rounds. A run that fails is printed, and is in no median. ``before`` is
+    where the tool `BEFORE` is installed."""
     series = Series(hosts, engine=engine, delay=delay)
     for run in range(1, runs + 1):
         for tool in tools:
             found: dict[str, float] = {}
             checkout = before if tool == BEFORE else None
+            prepare = install_docker_sdk if tool == ANSIBLE and engine in SWARM_ENGINES else None
+            failed = []
             try:
-                with bed.hosts(hosts, subnet, engine, delay) as (fleet, file):
+                with bed.hosts(hosts, subnet, engine, delay, prepare) as (fleet, file):
                     for name, value in _of_one(tool, fleet, file, engine, checkout, anchors=anchors):
                         found[name] = value
-            except (Failed, OverweaveError) as e:
-                series.failed[tool] = series.failed.get(tool, 0) + 1
+            except (Failed, OverweaveError, subprocess.TimeoutExpired) as e:
+                name = next((name for name in (DEPLOY, AGAIN, PROOF) if name not in found), GOSSIP)
+                series.failures[tool, name] += 1
+                failed = [f"{name} FAILED"]
                 print(f"{tool} failed: {e}", file=sys.stderr)
             series.add(tool, found)
-            told = ", ".join(f"{name} {value:.2f} {UNITS[name]}" for name, value in found.items())
+            told = ", ".join(
+                [*(f"{name} {value:.2f} {UNITS[name]}" for name, value in found.items()), *failed]
+            )
             tell(f"{hosts} hosts, run {run}: {tool:10} {told}")
     return series
 
@@ -101,7 +131,7 @@ def _of_one(
     tool: str, fleet: Fleet, file: Path, engine: str, checkout: Path | None, *, anchors: bool
 ) -> Iterator[tuple[str, float]]:
     """Figures of one tool, one after the other, so that those before a failure are kept."""
-    first = deploy(tool, fleet, file, anchors=anchors, checkout=checkout)
+    first = deploy(tool, fleet, file, anchors=anchors, swarm=engine in SWARM_ENGINES, checkout=checkout)
     done = _run(first)
     yield DEPLOY, done.seconds
     if tool in (OVERWEAVE, BEFORE):
@@ -136,10 +166,15 @@ def table(series: Series, tools: Sequence[str]) -> list[str]:
     lines[0] += f"{'ratio':>8}" * (BEFORE in tools)
     for name, title in TITLES.items():
         values = [series.median(tool, name) for tool in tools]
-        if any(value is not None for value in values):
+        failures = [series.failures[tool, name] for tool in tools]
+        if any(failures) or any(value is not None for value in values):
             cells = "".join(f"{'-' if v is None else f'{v:.2f} {UNITS[name]}':>12}" for v in values)
             share = ratio(series, BEFORE, name)
             lines.append(f"  {title:<22}{cells}{f'{share:8.2f}' if share else ''}")
+        if any(failures):
+            good = (len(series.figures.get((tool, name), ())) for tool in tools)
+            counts = (f"{bad} of {bad + ok}" if bad else "-" for bad, ok in zip(failures, good, strict=True))
+            lines.append(f"    {'failed, not counted':<20}" + "".join(f"{count:>12}" for count in counts))
     return lines
 
 

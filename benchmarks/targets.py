@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from statistics import median
 
 from overweave.lab.recipe import DEFAULT
 
 from .deployments import AGAIN, DEPLOY, GOSSIP, MEMORY, PROOF, UNITS, Series, ratio
-from .tools import ANSIBLE, ENCRYPTED, OVERWEAVE, SAME_STORE, SCRIPT
+from .tools import ANSIBLE, ENCRYPTED, OVERWEAVE, SAME_STORE, SCRIPT, SWARM_ENGINES
+
+RUNS_FOR_A_TAIL = 5
 
 
 @dataclass(frozen=True)
@@ -38,7 +41,18 @@ def conclude(*reached: Target) -> int:
 
 def targets(series: Series) -> list[Target]:
     """Those that are for a fleet of this size, with this engine and this delay."""
+    return [*_medians(series), *_tail(series)]
 
+
+def _tail(series: Series) -> list[Target]:
+    runs = series.figures.get((OVERWEAVE, DEPLOY), [])
+    if len(runs) < RUNS_FOR_A_TAIL:
+        return []
+    what = f"slowest of {len(runs)} deployments on {series.hosts} hosts, against their median"
+    return [Target(what, 1.5, "x", max(runs) / median(runs))]
+
+
+def _medians(series: Series) -> list[Target]:
     def own(what: str, name: str, limit: float) -> Target:
         return Target(what, limit, UNITS[name], series.median(OVERWEAVE, name))
 
@@ -46,7 +60,7 @@ def targets(series: Series) -> list[Target]:
         case 3, 0:
             inside, plain = series.median(ENCRYPTED, DEPLOY), series.median(OVERWEAVE, DEPLOY)
             return [
-                *(_against_others(series) if series.engine == DEFAULT else []),
+                *_against_others(series),
                 *([own("deploy", DEPLOY, 5.0)] if series.engine == "28" else []),
                 own("nothing to do", AGAIN, 1.0),
                 *([Target("what the tunnel adds", 3.0, "s", inside - plain)] if inside and plain else []),
@@ -67,6 +81,13 @@ def targets(series: Series) -> list[Target]:
 
 
 def _against_others(series: Series) -> list[Target]:
+    if series.engine in SWARM_ENGINES:
+        return [
+            Target("deploy, against bare ssh", 1.2, "x", ratio(series, SCRIPT, DEPLOY)),
+            Target("deploy, against Ansible", 0.4, "x", ratio(series, ANSIBLE, DEPLOY)),
+        ]
+    if series.engine != DEFAULT:
+        return []
     return [
         Target("deploy, against bare ssh with the same store", 1.1, "x", ratio(series, SAME_STORE, DEPLOY)),
         Target("deploy, against bare ssh", 1.3, "x", ratio(series, SCRIPT, DEPLOY)),

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import tempfile
 import venv
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from overweave.core.model import Fleet
+from overweave.lab import LabHost
+from overweave.lab.recipe import DEFAULT
+from overweave.overlay.roles import default_servers
 
 ROOT = Path(__file__).parents[1]
 HERE = Path(__file__).parent
@@ -23,7 +27,14 @@ ENCRYPTED = "encrypted"
 """Overweave with its tunnel, on hosts that lack WireGuard. Measured only if it is asked for."""
 BEFORE = "before"
 """Overweave at another revision."""
-ANSIBLE_CORE = "2.19"
+ANSIBLE_VERSION = "12"
+"""Of the package with the collections: ansible-core 2.19 and community.docker 4."""
+SWARM_ENGINES = ("26", "28")
+INSTALL_LIBRARIES = """\
+folder=$(python3 -c 'import sysconfig; print(sysconfig.get_path("purelib"))')
+mkdir -p "$folder" && tar -x -C "$folder" && python3 -m compileall -qq "$folder"
+python3 -c 'import docker'
+"""
 
 
 @dataclass(frozen=True)
@@ -31,6 +42,13 @@ class Command:
     words: tuple[str, ...]
     env: Mapping[str, str] = field(default_factory=dict)
     folder: Path = ROOT
+
+
+def tools_for(engine: str) -> tuple[str, ...]:
+    """Those that can make a network with an engine of the lab."""
+    if engine in SWARM_ENGINES:
+        return OVERWEAVE, SCRIPT, ANSIBLE
+    return TOOLS if engine == DEFAULT else (OVERWEAVE,)
 
 
 def fab(task: str, inventory: Path, *options: str, checkout: Path | None = None) -> Command:
@@ -41,27 +59,50 @@ def fab(task: str, inventory: Path, *options: str, checkout: Path | None = None)
 
 
 def deploy(
-    tool: str, fleet: Fleet, inventory: Path, *, anchors: bool, checkout: Path | None = None
+    tool: str,
+    fleet: Fleet,
+    inventory: Path,
+    *,
+    anchors: bool,
+    swarm: bool = False,
+    checkout: Path | None = None,
 ) -> Command:
     """What makes the network with a tool. ``inventory`` is the lab's file; files go beside it."""
     if tool in (OVERWEAVE, BEFORE):
         return fab("deploy-overlay", inventory, checkout=checkout)
     if tool == ENCRYPTED:
         return fab("deploy-overlay", inventory, "--encrypt")
-    kept = "yes" if anchors else "no"
-    if tool == SCRIPT:
-        return Command(bare_ssh(fleet), {"ANCHORS": kept})
-    if tool == SAME_STORE:
-        return Command(bare_ssh(fleet), {"ANCHORS": kept, "STORE": "same"})
+    probe = _image(fleet, "busybox", fleet.images.probe)
+    if swarm:
+        wanted = probe | {"managers": str(default_servers(len(fleet.hosts)))}
+        if tool == SCRIPT:
+            return Command(_script("bare_swarm.sh", fleet, wanted))
+        return _playbook("swarm.yml", fleet, inventory, wanted)
+    images, kept = _image(fleet, "consul", fleet.store.image) | probe, "yes" if anchors else "no"
+    if tool == ANSIBLE:
+        return _playbook("deploy.yml", fleet, inventory, images | {"anchors": kept})
+    store = {"STORE": "same"} if tool == SAME_STORE else {}
+    return Command(_script("bare_ssh.sh", fleet, images), {"ANCHORS": kept} | store)
+
+
+def _image(fleet: Fleet, name: str, image: str) -> dict[str, str]:
+    return {f"{name}_image": image, f"{name}_tar": str(fleet.images.archives[image].path)}
+
+
+def _script(name: str, fleet: Fleet, wanted: Mapping[str, str]) -> tuple[str, ...]:
+    access, addresses = fleet.hosts[0].access, (host.access.address for host in fleet.hosts)
+    return (str(HERE / name), str(access.key), str(access.known_hosts), *wanted.values(), *addresses)
+
+
+def _playbook(name: str, fleet: Fleet, inventory: Path, wanted: Mapping[str, str]) -> Command:
     hosts = inventory.with_name("ansible.ini")
     hosts.write_text(ansible_inventory(fleet))
     return Command(
         (
             str(ansible_folder() / "bin/ansible-playbook"),
             f"--inventory={hosts}",
-            *(f"--extra-vars={name}={value}" for name, value in _images(fleet).items()),
-            f"--extra-vars=anchors={kept}",
-            str(HERE / "ansible/deploy.yml"),
+            *(f"--extra-vars={variable}={value}" for variable, value in wanted.items()),
+            str(HERE / "ansible" / name),
         ),
         {
             "ANSIBLE_CONFIG": str(HERE / "ansible/ansible.cfg"),
@@ -69,24 +110,6 @@ def deploy(
             # Of this lab alone: the next one has the same addresses and other keys.
             "ANSIBLE_SSH_CONTROL_PATH_DIR": str(inventory.with_name("cp")),
         },
-    )
-
-
-def _images(fleet: Fleet) -> dict[str, str]:
-    named = {"consul": fleet.store.image, "busybox": fleet.images.probe}
-    tars = {f"{name}_tar": str(fleet.images.archives[image].path) for name, image in named.items()}
-    return {f"{name}_image": image for name, image in named.items()} | tars
-
-
-def bare_ssh(fleet: Fleet) -> tuple[str, ...]:
-    access, images = fleet.store_host.access, _images(fleet)
-    order = ("consul_image", "consul_tar", "busybox_image", "busybox_tar")
-    return (
-        str(HERE / "bare_ssh.sh"),
-        str(access.key),
-        str(access.known_hosts),
-        *(images[name] for name in order),
-        *(host.access.address for host in fleet.hosts),
     )
 
 
@@ -105,7 +128,20 @@ def ansible_inventory(fleet: Fleet) -> str:
 
 def ansible_folder() -> Path:
     """Where Ansible is installed."""
-    return _environment(f"ansible-{ANSIBLE_CORE}", lambda folder: f"ansible-core=={ANSIBLE_CORE}.*")
+    return _environment(f"ansible-{ANSIBLE_VERSION}", lambda folder: f"ansible=={ANSIBLE_VERSION}.*")
+
+
+def install_docker_sdk(host: LabHost) -> None:
+    """Give a host the Python libraries that community.docker needs. Raises `OSError` if they don't work."""
+    archive = ansible_folder() / "docker-sdk.tar"
+    if not archive.exists():
+        with tempfile.TemporaryDirectory() as folder:
+            pip = (archive.with_name("bin") / "python", "-m", "pip", "install", "-qq", "--no-compile")
+            subprocess.run((*pip, "--target", folder, "docker"), check=True)
+            archive.write_bytes(subprocess.check_output(("tar", "-c", "-C", folder, ".")))
+    result = host.run(("sh", "-ec", INSTALL_LIBRARIES), stdin=archive.read_bytes())
+    if not result.ok:
+        raise OSError(f"{host.name}: the docker SDK can't be installed: {result.output}")
 
 
 def commit_of(revision: str) -> str:

@@ -67,7 +67,33 @@ def test_medians_side_by_side():
         "unit": "s",
         "median": 6.0,
         "runs": [7.0, 5.0, 6.0],
+        "failed": 0,
     }
+
+
+def test_runs_that_failed_are_shown_and_in_no_median():
+    made = Series(3, engine="28")
+    made.add("overweave", {"deploy": 4.0, "again": 1.0})
+    made.add("ansible", {"deploy": 16.0})
+    made.failures.update([("ansible", "deploy"), ("ansible", "again")])
+    assert table(made, ("overweave", "ansible"))[1:] == [
+        "  clean deployment            4.00 s     16.00 s",
+        "    failed, not counted            -      1 of 2",
+        "  again, nothing to do        1.00 s           -",
+        "    failed, not counted            -      1 of 1",
+    ]
+    data = json.loads(json.dumps(made.as_data()))
+    assert data["failed"] == {"ansible": 2}
+    assert [(one["median"], one["failed"]) for one in data["figures"][2:]] == [(16.0, 1), (None, 1)]
+
+
+def test_one_slow_deployment_misses_the_target_for_the_tail():
+    made = Series(10)
+    for seconds in (12.0, 11.0, 31.0, 12.0, 13.0):
+        made.add("overweave", {"deploy": seconds})
+    assert list(map(str, targets(made))) == [
+        "slowest of 5 deployments on 10 hosts, against their median: 2.58 x, at most 1.5 x: MISSED"
+    ]
 
 
 def test_targets_are_met_missed_or_not_measured():
@@ -89,7 +115,12 @@ def test_targets_are_met_missed_or_not_measured():
 
 def test_targets_go_by_size_engine_and_delay():
     fleets = (Series(3, engine="28"), Series(3, delay=25), Series(3, delay=5), Series(100))
-    assert [[target.limit for target in targets(fleet)] for fleet in fleets] == [[5, 1], [15, 1.5], [], [200]]
+    assert [[target.limit for target in targets(fleet)] for fleet in fleets] == [
+        [1.2, 0.4, 5, 1],
+        [15, 1.5],
+        [],
+        [200],
+    ]
 
 
 def test_of_a_tool_that_failed_the_last_words_are_told():
@@ -159,6 +190,8 @@ def test_every_tool_is_told_the_same_hosts_and_images(tmp_path):
         "/k", "/h", "consul:1", "/c.tar", "busybox:1", "/b.tar", "10.0.0.1", "10.0.0.2",
     )  # fmt: skip
     assert script.env == {"ANCHORS": "yes"}
+    swarm = deploy("script", FLEET, tmp_path / "inventory.yml", anchors=False, swarm=True)
+    assert swarm.words[1:] == ("/k", "/h", "busybox:1", "/b.tar", "1", "10.0.0.1", "10.0.0.2")
     assert ansible_inventory(FLEET) == (
         "[all]\n"
         "host1 ansible_host=10.0.0.1 ansible_user=root ansible_ssh_private_key_file=/k "
