@@ -97,6 +97,7 @@ from overweave.remote.steps import (
     WriteSecret,
 )
 from overweave.remote.steps.monitor import RunMonitor, StartMonitor
+from overweave.remote.steps.swarm_network import RESERVATION, EndReservation, ReserveAddresses, SpreadNames
 from overweave.remote.stores import common, consul, etcd
 
 LOCAL = ("bridge", "host", "none")
@@ -664,6 +665,15 @@ class Site:
                 assert step.remotes[0] == f"{self.boxes[step.via].at}:2377"
                 assert f"{box.at}:2377" not in step.remotes
                 self._join(box, manager=step.manager)
+            case ReserveAddresses():
+                assert box.manages
+                assert step.network in self.shared
+                assert step.nodes == len(self.nodes)
+                self.services = self.services | {RESERVATION: [step.network]}
+            case EndReservation():
+                del self.services[RESERVATION]
+            case SpreadNames():
+                assert all(name in self.boxes[host].containers for host, name in step.anchors.items())
             case ChangeRole():
                 self._change_role(box, step)
             case LeaveSwarm():

@@ -272,7 +272,9 @@ def spread_names(planner: SwarmPlanner) -> Iterator[Stage]:
 def end_reservation(planner: SwarmPlanner) -> Iterator[Stage]:
     """Remove the service that has reserved the addresses."""
     if planner.reserves:
-        yield Stage("end of the reservation", (EndReservation(planner.via, "the anchors keep the addresses"),))
+        yield Stage(
+            "end of the reservation", (EndReservation(planner.via, "the anchors keep the addresses"),)
+        )
 
 
 def demote_managers(planner: SwarmPlanner) -> Iterator[Stage]:
