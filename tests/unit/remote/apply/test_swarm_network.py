@@ -1,0 +1,60 @@
+"""Tests which anchors are restarted, on engines whose gossip loses what a test says."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+from tests.contract.fakes import FakeClock, FakeStore
+
+from overweave.core.parallel import Cancel
+from overweave.remote.steps.context import StepContext
+from overweave.remote.steps.swarm_network import ROUNDS, SpreadNames
+
+HOSTS = "abcde"
+
+
+class Gossip:
+    """``losses``: by host, how many of its next announcements do not reach host a."""
+
+    def __init__(self, **losses):
+        self.losses, self.stopped, self.restarted = losses, set(), []
+
+    def engine(self, host):
+        def network(name, *, verbose=False):
+            if host in self.stopped:
+                return {"Name": name}
+            known = [other for other in HOSTS if host != "a" or not self.losses.get(other)]
+            tasks = [{"Name": f"anchor-{other}"} for other in known if verbose]
+            return {"Name": name, "Peers": [{"Name": host}], "Services": {"": {"Tasks": tasks}}}
+
+        def start(name):
+            self.stopped.remove(host)
+            self.losses[host] -= 1
+            self.restarted.append(name)
+
+        return SimpleNamespace(
+            network=network, stop_container=lambda name: self.stopped.add(host), start_container=start
+        )
+
+    def spread(self):
+        hosts = {host: SimpleNamespace(engine=self.engine(host)) for host in HOSTS}
+        context = StepContext(hosts, FakeStore(), FakeClock(), Cancel(), lambda host, text: None)
+        SpreadNames("", "why", "net", {host: f"anchor-{host}" for host in HOSTS}).run(context)
+        assert not self.stopped
+        return sorted(self.restarted)
+
+
+def test_no_anchor_restarts_if_all_are_known():
+    assert Gossip().spread() == []
+
+
+def test_a_missed_anchor_restarts_until_it_is_known():
+    assert Gossip(b=1, d=2).spread() == ["anchor-b", "anchor-d", "anchor-d"]
+
+
+def test_an_anchor_that_stays_unknown_is_left_to_the_proof():
+    assert Gossip(b=99).spread() == ["anchor-b"] * ROUNDS
+
+
+def test_an_engine_that_misses_most_anchors_is_left_to_the_proof():
+    assert Gossip(b=1, c=1, d=1).spread() == []
