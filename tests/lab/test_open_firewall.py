@@ -57,8 +57,8 @@ RULES = """\
 iptables -S INPUT; iptables -S | grep -i -e ufw-user -e overweave
 nft list table inet filter
 for its in "" --permanent; do firewall-cmd $its --list-all-zones | grep -e rule -e overweave; done
-md5sum /etc/ufw/user*.rules /etc/nftables.conf /etc/iptables/* /etc/firewalld/zones/[pt]*
-ls -d /etc/overweave /etc/systemd/system/overweave-firewall*
+md5sum /etc/ufw/user*.rules /etc/nftables.conf /etc/iptables/* /etc/firewalld/zones/[pt]*.xml
+ls -d /etc/overweave /etc/firewalld/zones/[pt]* /etc/systemd/system/overweave-firewall*
 true
 """
 
