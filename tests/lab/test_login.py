@@ -184,10 +184,10 @@ def test_a_runbook_asks_each_host_once_and_frees_its_locks_between_steps(clean, 
 @on_current
 def test_further_connections_repeat_a_password_and_ask_for_a_new_code(site):
     site.serve("MaxSessions 1", hosts=1)
-    status, asked, shown = site.typed("networks", "networks", answers=[LASTING])
+    status, asked, shown = site.typed("backends", "backends", answers=[LASTING])
     assert (status, asked) == (0, ["web1"]), shown
     assert int(site.bed.do("host1", "wc -l < /etc/asking/tries")) > 1
-    status, asked, shown = site.typed("networks", answers=[f"code-{n}" for n in range(1, 20)])
+    status, asked, shown = site.typed("backends", answers=[f"code-{n}" for n in range(1, 20)])
     assert status == 0, shown
     assert shown.count("another connection needs a new answer") == len(asked) - 1 > 0
 
