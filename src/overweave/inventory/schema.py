@@ -252,7 +252,7 @@ class GivenInventory(Model):
     underlay: Annotated[GivenTunnel, _Underlay] | None = None
     check: GivenCheck = GivenCheck()
     monitor: FlagOrMonitor | None = None
-    open_firewall: bool | None = None
+    open_firewall: Flag | None = None
 
 
 def schema() -> dict[str, Any]:
