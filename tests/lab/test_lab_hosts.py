@@ -195,3 +195,18 @@ def test_labs_are_for_root(lab):
 def test_others_on_this_machine_see_neither_keys_nor_disks(lab):
     for path in (lab.key, lab.spec.image(1) / "rootfs/usr/bin/sudo", lab.hosts[0].folder / "upper/etc"):
         assert not run("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "ls", str(path)).ok
+
+
+# The kernel would refuse both requests as invalid, so they change nothing even where they get through.
+SET_CLOCK = """\
+import ctypes, errno, time
+libc = ctypes.CDLL(None, use_errno=True)
+libc.settimeofday(None, (ctypes.c_int * 2)(10000, 0))
+print(errno.errorcode[ctypes.get_errno()])
+libc.clock_settime(time.CLOCK_MONOTONIC, (ctypes.c_long * 2)(0, 0))
+print(errno.errorcode[ctypes.get_errno()])
+"""
+
+
+def test_a_host_cannot_set_this_machines_clock(lab, ssh):
+    assert ssh("root", lab.hosts[0].address, "python3", stdin=SET_CLOCK).stdout == "EPERM\nEPERM\n"

@@ -180,6 +180,8 @@ class LabHost:
             *(f"--machine={namespace}", f"--hostname={self.name}", "--register=no", "--keep-unit"),
             *(f"--network-namespace-path=/run/netns/{namespace}", "--resolv-conf=off", "--timezone=off"),
             *("--link-journal=no", "--capability=all", "--system-call-filter=add_key keyctl bpf"),
+            # The clock is this machine's, and even a new time zone in a host would shift it.
+            "--system-call-filter=~settimeofday clock_settime",
             # overlay2 can't use another overlay as its upper layer.
             f"--bind={self.folder / 'docker'}:/var/lib/docker",
             *([f"--bind-ro={installable}:{packages.MOUNT}"] if installable.is_dir() else []),
