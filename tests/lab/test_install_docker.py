@@ -81,6 +81,8 @@ def test_a_fleet_gets_docker_where_it_lacks_it_and_keeps_it(tmp_path):
         assert "host2\n  install Docker (docker.io, docker-cli) with apt-get" in planned
         assert "then: preflight of the new engines" in planned
         assert "host1" not in planned
+        refused = bed.deploy("-H", "host2", OPTION, "--backend", "consul")
+        assert (refused.status, "apt-get would install Docker 28." in refused.said) == (4, True)
         assert bed.do("host2", UNTOUCHED) == bare
 
         result = json.loads(bed.deploy(*BOTH, OPTION, "--encrypt", "--json", "-").ok().out)
@@ -104,10 +106,8 @@ def test_a_fleet_gets_docker_where_it_lacks_it_and_keeps_it(tmp_path):
 @pytest.mark.long
 def test_dnf_installs_docker_and_python_but_never_podman_docker(tmp_path):
     with new_hosts(tmp_path, 2, ["rhel+fresh"]) as bed:
-        assert [found["check"] for found in findings(bed, "-H", "host1")] == [
-            "engine.firewalld",
-            "engine.install",
-        ]
+        reloads, installs = findings(bed, "-H", "host1")
+        assert (reloads["check"], "docker-ce (28." in installs["seen"]) == ("engine.firewalld", True)
         bed.do("host1", "systemctl disable --now firewalld 2> /dev/null")
         bed.do("host2", f"{LIKE_RHEL_8}mv /etc/yum.repos.d/docker-ce.repo /tmp")
         refused = bed.deploy(OPTION)

@@ -70,12 +70,13 @@ class DockerOffer:
     """What a host's package manager says about Docker. All is empty if it did not answer in time.
 
     ``packages`` bring it. ``problem`` says why they can't be installed. ``system``, only if no repository has
-    Docker, is the ID of the distribution, then those that it is like.
+    Docker, is the ID of the distribution, then those that it is like. ``version`` is "" if unknown.
     """
 
     packages: tuple[str, ...] = ()
     problem: str = ""
     system: tuple[str, ...] = ()
+    version: str = ""
 
 
 def parse_offer(result: Result) -> DockerOffer:
@@ -84,7 +85,11 @@ def parse_offer(result: Result) -> DockerOffer:
         return DockerOffer(problem="none of its package repositories has it", system=words)
     if result.status == TIMED_OUT:
         return DockerOffer()
-    return DockerOffer(words) if result.ok else DockerOffer(problem=_why_failed(result))
+    if not result.ok:
+        return DockerOffer(problem=_why_failed(result))
+    # Docker's own packages have an epoch, as in 5:28.5.2-1.
+    version = re.match(r"(?:\d+:)?(\d+(?:\.\d+){1,2})", result.stdout, re.ASCII)
+    return DockerOffer(words, version=version[1] if version else "")
 
 
 @frozen

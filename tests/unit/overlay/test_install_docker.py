@@ -92,6 +92,18 @@ def test_a_host_that_cannot_get_it_is_refused_with_the_cause(manager, status, sa
     assert (found.severity, seen in found.seen, fix in found.fix) == ("error", True, True), found
 
 
+@pytest.mark.parametrize(
+    ("offered", "severity", "seen"),
+    [
+        ("5:28.5.2-1~debian.12", "error", "apt-get would install Docker 28.5.2, which has no cluster store"),
+        ("20.10.5+dfsg1-1", "note", "Docker is not installed: the deployment installs docker.io (20.10.5)"),
+    ],
+)
+def test_an_overlay_with_a_store_gets_no_engine_that_lacks_one(offered, severity, seen):
+    (found,) = of_engines(bare(parse_offer(Result(query("true"), 0, f"{offered}\ndocker.io\n", ""))))
+    assert (found.severity, found.seen) == (severity, seen)
+
+
 def test_a_slow_package_manager_is_a_warning_and_chooses_the_packages_itself():
     facts = bare(parse_offer(Result(query("true"), 124, "", "")))
     assert [found.severity for found in of_engines(facts)] == ["warning"]

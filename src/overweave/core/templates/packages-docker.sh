@@ -1,5 +1,6 @@
 # Two more actions for packages.sh, which stands after this. other-engine.sh stands before it.
-# find_docker prints the packages that bring Docker, if the package manager can install them.
+# find_docker prints the version of Docker, if it is known, then the packages that bring it, if
+# the package manager can install them.
 # install_docker installs the given ones, else those that it finds. They go on no list, because they stay.
 # Exit code 69: no repository has Docker, and standard output has the ID and ID_LIKE of the system.
 not_offered() {
@@ -7,12 +8,12 @@ not_offered() {
   sed -n 's/^ID\(_LIKE\)\{0,1\}=//p' /etc/os-release | tr -d "\"'" | tr '\n' ' '
   exit 69
 }
-has_candidate() { apt-cache $lists policy "$1" 2> /dev/null | grep -A 2 -xF "$1:" | grep -q 'Candidate: [^(]'; }
+candidate() { apt-cache $lists policy "$1" 2> /dev/null | grep -A 2 -xF "$1:" | awk '/Candidate: [^(]/ { print $2 }'; }
 choose_debs() {
   # One repository that fails need not be Docker's.
   apt $lists -o Acquire::Languages=none update || exit_if_locked
-  for chosen in docker-ce docker.io ""; do [ "$chosen" ] && has_candidate "$chosen" && break; done
-  if [ ! "$chosen" ]; then
+  for chosen in docker-ce docker.io; do version=$(candidate "$chosen") && [ "$version" ] && break; done
+  if [ ! "$version" ]; then
     ! grep -E '^(E:|W: Failed to fetch)' "$scratch/said" >&2 || exit 1
     not_offered
   fi
@@ -21,7 +22,7 @@ choose_debs() {
   needed="docker-cli ca-certificates $(grep -qs Y /sys/module/apparmor/parameters/enabled && echo apparmor)"
   recommended=$(apt-cache $lists depends "$chosen" | sed -n 's/^ .Recommends: //p')
   for package in $needed; do
-    echo "$recommended" | grep -qxF "$package" && ! present "$package" && has_candidate "$package" &&
+    echo "$recommended" | grep -qxF "$package" && ! present "$package" && [ "$(candidate "$package")" ] &&
       chosen="$chosen $package"
   done
 }
@@ -29,14 +30,17 @@ choose_rpm() {
   # By name alone: on RHEL, podman-docker provides "docker", and `dnf install docker` would take that.
   run "$manager" -y list docker-ce moby-engine docker ||
     grep -Eqi 'no match(ing packages|es found)' "$scratch/said" || fail
-  for chosen in docker-ce moby-engine docker; do grep -q "^$chosen\.[a-z0-9_]*\( \|\$\)" "$scratch/said" && return; done
+  for chosen in docker-ce moby-engine docker; do
+    version=$(sed -n "s/^$chosen\.[a-z0-9_]*  *\([^ ]*\) .*/\1/p" "$scratch/said" | tail -n 1)
+    [ ! "$version" ] || return 0
+  done
   not_offered
 }
 choose_docker() {
   case $manager in
   apt-get) choose_debs ;;
   dnf | yum) choose_rpm ;;
-  *) chosen=docker ;;
+  *) chosen=docker version= ;;
   esac
 }
 
@@ -54,7 +58,7 @@ find_docker() {
     ;;
   *) try $chosen ;;
   esac
-  echo "$chosen"
+  printf '%s\n' "$version" "$chosen"
 }
 install_docker() {
   # While this run waited for the lock, its holder may have installed one, as cloud-init does.

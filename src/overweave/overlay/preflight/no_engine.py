@@ -79,6 +79,7 @@ def _of_offer(host: HostFacts, offer: DockerOffer) -> Finding:
         seen = f"{manager} has not said within {TRY_SECONDS} s whether it can install Docker"
         return warning(check, seen, matters="the deployment tries it, and waits longer", host=name)
     seen = f"Docker is not installed: the deployment installs {', '.join(offer.packages)}"
+    seen += f" ({offer.version})" if offer.version else ""
     return note(check, seen, matters="the engine can be checked only after that", host=name)
 
 

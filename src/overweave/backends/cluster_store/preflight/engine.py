@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from posixpath import basename
 
+from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.findings import Finding, error
 from overweave.core.printable import one_line
 from overweave.overlay.dead_engine import after_an_upgrade, lacks_a_store
@@ -27,7 +28,12 @@ def store_support(facts: FleetFacts) -> list[Finding]:
 
 def _store_support(facts: FleetFacts, host: HostFacts) -> Iterator[Finding]:
     store, engine = facts.fleet.store, host.engine
-    if isinstance(engine, Absent) or isinstance(host.unit, Absent):
+    offer = facts.docker_offers.get(host.name)
+    if offer and offer.version and version(offer.version) >= FIRST_WITHOUT_A_STORE:
+        seen = f"{host.package_manager} would install Docker {offer.version}, which has no cluster store"
+        fix = f"install Docker 20.10 yourself, or {SWARM_INSTEAD}"
+        yield error("engine.version", seen, matters="it was removed after 20.10", fix=fix, host=host.name)
+    elif isinstance(engine, Absent) or isinstance(host.unit, Absent):
         yield from missing(facts, host)
     elif lacks_a_store(engine):
         seen = f"Docker {engine.version} has no cluster store"
