@@ -14,7 +14,10 @@ MIXED = (
 )
 """Files that have tests on clean hosts and on deployed ones. The latter come last, and share a deployment."""
 CHAINS = (
-    (CURRENT_ID, "scenarios preflight_hosts preflight_pairs images take_back access login nodes swarm"),
+    (
+        CURRENT_ID,
+        "scenarios preflight_hosts preflight_pairs images install_docker take_back access login nodes swarm",
+    ),
     (
         CURRENT_ID,
         "audit hostile lock silent_hosts bench root_cause trace forward unit_start proof egress tune "
