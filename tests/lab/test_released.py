@@ -79,7 +79,7 @@ def test_anchors_keep_the_default_image_of_the_release(release, engine, tmp_path
         alive = running(bed)
 
         now = bed.write("two.yml", two | {"images": {"archives": archives}})
-        assert "image" not in bed.deploy(inventory=now).ok().out
+        assert OWN_IMAGE not in bed.deploy(inventory=now).ok().out
         assert bed.deploy(inventory=now).ok().out == NOTHING_TO_DO
         assert running(bed) == alive
 
