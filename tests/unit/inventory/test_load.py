@@ -62,6 +62,7 @@ def test_the_example_inventory_says_what_its_comments_say():
         store=Store("consul", "hashicorp/consul:1.15.4", 8500, {"log_level": "warn"}, 3, decided=True),
         images=Images("busybox:1.36", {}),
         swarm=Swarm(3, 4789, IPv4Network("10.30.0.0/16"), False),
+        open_firewall=True,
         networks=(
             WantedNetwork(
                 "shop",
