@@ -44,12 +44,15 @@ def test_what_is_sent_late_ends_no_connection(lab_hosts, kind, send):
     class Late(OrderedTransport):
         def _send_user_message(self, data):
             if data.asbytes()[:1] == kind:
+                # Only now, or the channel might be closed before anything is sent.
+                second.open_session().exec_command(f"kill {pid}")
                 wait_for(lambda: channel.closed, 10, "the host's end of the channel")
             super()._send_user_message(data)
 
-    with connected(lab_hosts[1], Late) as transport:
+    with connected(lab_hosts[1], Late) as transport, connected(lab_hosts[1], OrderedTransport) as second:
         channel = transport.open_session()
-        channel.exec_command("true")
+        channel.exec_command("echo $$; exec sleep 600")
+        pid = int(channel.makefile().readline())
         send(channel)
         for _ in range(2):
             other = transport.open_session()
