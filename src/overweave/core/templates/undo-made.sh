@@ -5,8 +5,10 @@ made() { # WHEN NOTE
   # Old engines tell no time of a network.
   [ "$born" -lt 0 ] || { [ "$born" -ge "$noted" ] && [ "$born" -le $((noted + ${within:-300})) ]; }
 }
-remove() { # container|network NAME NOTE
-  born=$(docker "$1" inspect --format '{{json .Created}}' "$2" 2> /dev/null | tr -d '"')
+remove() { # container|network|service NAME NOTE
+  field=Created
+  [ "$1" != service ] || field=CreatedAt
+  born=$(docker "$1" inspect --format "{{json .$field}}" "$2" 2> /dev/null | tr -d '"')
   [ "$born" ] && made "$born" "$3" || return 0
   if [ "$1" = container ]; then
     docker rm -fv "$2" > /dev/null
@@ -14,8 +16,8 @@ remove() { # container|network NAME NOTE
   fi
   # Other hosts are still at it: their containers are on it.
   tries=${tries:-30}
-  until said=$(docker network rm "$2" 2>&1); do
-    docker network inspect "$2" > /dev/null 2>&1 || return 0
+  until said=$(docker "$1" rm "$2" 2>&1); do
+    docker "$1" inspect "$2" > /dev/null 2>&1 || return 0
     tries=$((tries - 1))
     [ "$tries" -gt 0 ] || { echo "$said"; return 1; }
     sleep 1

@@ -11,9 +11,9 @@ from overweave.core.protocols import EngineReader, unless_gone
 from overweave.core.waiting import holds_within
 from overweave.remote.facts.parsing import nested
 from overweave.remote.facts.swarm.records import known_names
-from overweave.remote.undo import UndoRecord
+from overweave.remote.undo import UndoRecord, call
 
-from .base import MeshStep, SwarmChange
+from .base import HostStep, MeshStep, SwarmChange
 from .context import RETRY_SECONDS, StepContext
 
 RESERVATION = "overweave-reservation"
@@ -23,7 +23,7 @@ ROUNDS = 3
 
 
 @frozen
-class ReserveAddresses(SwarmChange):
+class ReserveAddresses(HostStep):
     """Have the leader give each of the swarm's ``nodes`` its address on a network. ``host`` is a manager's.
 
     A node gets that address after its first task there, and the task may arrive first if the leader has
@@ -60,6 +60,10 @@ class ReserveAddresses(SwarmChange):
 
         # The leader allocates in order, so the nodes now come before any container. It only saves time.
         holds_within(RETRY_SECONDS, allocated, context.clock, interval=0.01)
+
+    def undo(self) -> UndoRecord:
+        """A rollback keeps a swarm that has services."""
+        return UndoRecord("engine", call(f"remove service {RESERVATION}"))
 
 
 @frozen
