@@ -15,6 +15,8 @@ pytestmark = pytest.mark.lab
 
 ANCHOR = "overweave-anchor-overweave-{}"
 TUNNEL_PORT = "INPUT -p udp --dport 51820 -j DROP"
+OPTION = re.compile(r"(;|  #) or use --open-firewall$")
+"""Only preflight offers it."""
 
 
 def report(bed, *words):
@@ -41,7 +43,7 @@ def common_cause(bed, host, peer, tasks=("preflight", "doctor")):
     trace, _ = report(bed, "trace", ANCHOR.format(peer), ANCHOR.format(host))
     (cause,) = proof["diagnosis"]
     errors = [trace["cause"], *(only_error(bed, task) for task in tasks)]
-    named = {(error["check"], error["host"], error["seen"], error["fix"]) for error in errors}
+    named = {(error["check"], error["host"], error["seen"], OPTION.sub("", error["fix"])) for error in errors}
     assert named == {(cause["check"], cause["host"], cause["seen"], cause["fix"])}
     assert cause["host"] == host
     return errors[-1]
