@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from .records import ACCEPTED, FAILED, SUSPECT, Accept, Result
+from .records import ACCEPTED, FAILED, PEERS, SUSPECT, Accept, Result
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -24,12 +24,17 @@ class Grace:
 
     def __init__(self) -> None:
         self.failing: dict[tuple[str, str, str], float] = {}
+        self._ports: dict[tuple[str, str, str], int] = {}
 
     def judge(
         self, results: Sequence[tuple[Result, bool]], accepts: Sequence[Accept], now: float
     ) -> list[Result]:
         """Set the states of a round's results. Each comes with whether one of its containers is young."""
-        before = self.failing
+        ports = {identity(r): r.port for r, _ in results if r.problem and r.kind == PEERS}
+        # A container that stops fails twice, seconds apart: at its port when its program closes that, and
+        # at any other when its network goes. So only a failure at the same port confirms one.
+        before = {key: at for key, at in self.failing.items() if self._ports.get(key) == ports.get(key)}
+        self._ports = ports
         # A young container's failure does not start the clock. If it did, the next one would count at once,
         # even if that is only because the container stops.
         self.failing = {

@@ -6,7 +6,8 @@ from overweave.agent.grace import GRACE_SECONDS, Grace
 from overweave.agent.records import ACCEPTED, FAILED, PASSED, REACH, SUSPECT, Accept, Result
 
 GOOD = Result(REACH, source_host="host1", source="web", source_id="a", target="db", target_id="b")
-BAD = GOOD._replace(problem="no answer from 10.0.0.2:80")
+BAD = GOOD._replace(problem="no answer from 10.0.0.2:80", port=80)
+DEAF = GOOD._replace(problem="no answer from 10.0.0.2:9", port=9)
 YOUNG, OLD = True, False
 
 
@@ -16,6 +17,10 @@ YOUNG, OLD = True, False
         pytest.param([(BAD, OLD, SUSPECT), (BAD, OLD, FAILED), (GOOD, OLD, PASSED)], id="it lasts"),
         pytest.param(
             [(BAD, OLD, SUSPECT), (GOOD, OLD, PASSED), (BAD, OLD, SUSPECT)], id="twice for a moment"
+        ),
+        pytest.param(
+            [(BAD, OLD, SUSPECT), (DEAF, OLD, SUSPECT), (DEAF, OLD, FAILED)],
+            id="it closes its port, and may be stopping",
         ),
         pytest.param([(BAD, YOUNG, SUSPECT), (BAD, YOUNG, SUSPECT)], id="it starts slowly"),
         pytest.param(
