@@ -80,7 +80,9 @@ def choose_addresses(
     nodes = {name: node for name, node in nodes.items() if node and not ip_address(node).is_loopback}
     family = family_of_swarm(nodes.values()) if nodes else _family_of_new(hosts.values())
     peers = [node for node in nodes.values() if is_ipv6(node) == is_ipv6(family)]
-    owners = Counter(str(a.ip) for _, its, _ in hosts.values() for a, _ in _usable(its, family))
+    owners = Counter(
+        address for _, its, _ in hosts.values() for address in {str(a.ip) for a, _ in _usable(its, family)}
+    )
     chosen: dict[str, Advertise] = {}
     refused: list[Refused] = []
     choice: Advertise | Refused

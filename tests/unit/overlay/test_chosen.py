@@ -47,6 +47,13 @@ def test_hosts_without_a_shared_subnet_take_their_default_routes(own):
     assert [(one.address, one.why) for one in found] == [(f"10.128.{n}.2", OF_DEFAULT_ROUTE) for n in (1, 2)]
 
 
+def test_a_host_may_have_its_address_on_two_interfaces():
+    site = cloud()
+    site.boxes["host1"].interfaces["eth1"] = site.boxes["host1"].interfaces["eth0"]
+    found = addresses(site.facts())[0]["host1"]
+    assert (found.address, found.interface) == ("10.128.1.2", "eth0")
+
+
 def test_a_shared_subnet_goes_before_the_default_route_which_decides_between_two():
     site = cloud()
     for number, box in enumerate(site.boxes.values(), 1):
