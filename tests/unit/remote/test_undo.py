@@ -439,7 +439,6 @@ esac
 )
 def test_only_what_a_step_has_made_itself_is_removed(host, hours, removed):
     """A container of that name may have been there before, and be the reason why the step failed."""
-    (host.root / "bin" / "date").symlink_to(shutil.which("date"))
     (host.root / "bin" / "docker").write_text(DOCKER)
     note(host, RunContainer("h", "w", "app", {"Image": "x"}))
     created = datetime.now(UTC) + timedelta(hours=hours)

@@ -13,6 +13,7 @@ from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.other_engine import OtherEngine
+from overweave.remote.firewall.remedy import KEEP_RUNNING_RULES
 from overweave.remote.packages import MANAGERS, TRY_SECONDS, DockerOffer
 
 WITH_OPTION = "run `fab deploy-overlay` with --install-docker"
@@ -119,6 +120,6 @@ def _firewalld(facts: FleetFacts, name: str) -> Iterator[Finding]:
             "engine.firewalld",
             "a new engine reloads firewalld at its first start",
             matters="rules that are not permanent are lost",
-            fix="if there are any, first `firewall-cmd --runtime-to-permanent`",
+            fix=f"if there are any, first `{KEEP_RUNNING_RULES}`",
             host=name,
         )

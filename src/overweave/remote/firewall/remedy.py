@@ -32,6 +32,7 @@ DOCKER_USER = "DOCKER-USER"
 STRANGERS = {"ip": ip_address("198.51.100.1"), "ip6": ip_address("2001:db8:ffff::1")}
 """Addresses on the Internet that no host has."""
 UNTIL_REBOOT = "  # a reboot undoes this: no enabled service restores that chain from a file"
+KEEP_RUNNING_RULES = "firewall-cmd --runtime-to-permanent"
 BY_HAND = ("see ", "remove ")
 """How the remedies begin that are no commands."""
 
