@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextvars
 import cProfile
+import gc
+import re
 from dataclasses import replace
 from functools import cache
 from ipaddress import IPv4Address
@@ -39,9 +41,15 @@ CALLS_FOR_A_PAIR = [
 
 
 def calls(work):
-    work()  # fills caches, whatever tests ran before
-    with cProfile.Profile() as profile:
-        work()
+    """Earlier tests must not add calls: finalizers of their garbage, or patterns that a full cache drops."""
+    re.purge()
+    work()  # fills the caches
+    gc.disable()
+    try:
+        with cProfile.Profile() as profile:
+            work()
+    finally:
+        gc.enable()
     return sum(entry.callcount for entry in profile.getstats())
 
 
