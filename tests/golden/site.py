@@ -97,7 +97,13 @@ from overweave.remote.steps import (
     WriteSecret,
 )
 from overweave.remote.steps.monitor import RunMonitor, StartMonitor
-from overweave.remote.steps.swarm_network import RESERVATION, EndReservation, ReserveAddresses, SpreadNames
+from overweave.remote.steps.swarm_network import (
+    RESERVATION,
+    AwaitGossip,
+    EndReservation,
+    ReserveAddresses,
+    SpreadNames,
+)
 from overweave.remote.stores import common, consul, etcd
 
 LOCAL = ("bridge", "host", "none")
@@ -672,6 +678,8 @@ class Site:
                 self.services = self.services | {RESERVATION: [step.network]}
             case EndReservation():
                 del self.services[RESERVATION]
+            case AwaitGossip():
+                assert len(step.engines) == len(self.nodes)
             case SpreadNames():
                 assert all(name in self.boxes[host].containers for host, name in step.anchors.items())
             case ChangeRole():

@@ -42,7 +42,7 @@ from overweave.remote.steps import (
     Step,
     make_plan,
 )
-from overweave.remote.steps.swarm_network import EndReservation, ReserveAddresses, SpreadNames
+from overweave.remote.steps.swarm_network import AwaitGossip, EndReservation, ReserveAddresses, SpreadNames
 
 from . import nodes as swarm_nodes
 from .endpoints import control_addresses, manager_ports
@@ -117,6 +117,10 @@ class SwarmPlanner(Planner):
         hosts = len(self.fleet.names)
         return self.starts_afresh and hosts > 1 and self.fleet.network.subnet.num_addresses > 4 * hosts
 
+    @property
+    def may_miss_news(self) -> bool:
+        return self.starts_afresh and len(self.fleet.names) > TOLD_DIRECTLY
+
     def existing_networks(self) -> dict[str, NetworkFact]:
         """Local ones go earlier, in `remove_local_networks`."""
         return {name: n for name, n in super().existing_networks().items() if n.scope != "local"}
@@ -142,6 +146,7 @@ class SwarmPlanner(Planner):
             self._will_manage(name),
             port,
             self.advertise[name].address,
+            new=not self.manager_now,
         )
 
     def _change_role(self, name: str) -> ChangeRole:
@@ -260,10 +265,17 @@ def reserve_addresses(planner: SwarmPlanner) -> Iterator[Stage]:
         yield Stage("addresses of nodes", (step,))
 
 
+def await_gossip(planner: SwarmPlanner) -> Iterator[Stage]:
+    """Wait until the engines of a new swarm have heard of each other."""
+    if planner.may_miss_news:
+        why = "a container does not start while another engine ignores its own"
+        yield Stage("gossip", (AwaitGossip("", why, planner.fleet.names),))
+
+
 def spread_names(planner: SwarmPlanner) -> Iterator[Stage]:
     """Make sure that each engine of a new swarm has heard of all anchors."""
     fleet = planner.fleet
-    if planner.starts_afresh and len(fleet.names) > TOLD_DIRECTLY:
+    if planner.may_miss_news:
         anchors = {name: anchor.name(fleet, name) for name in fleet.names}
         why = "an engine that misses one in the gossip learns of it up to a minute later"
         yield Stage("names", (SpreadNames("", why, fleet.network.name, anchors),))
@@ -303,6 +315,7 @@ PHASES = (
     remove_old_network,
     create_network,
     reserve_addresses,
+    await_gossip,
     run_anchors,
     spread_names,
     end_reservation,

@@ -18,6 +18,7 @@ from overweave.remote.audit import Audit, Silent
 
 K = TypeVar("K")
 V = TypeVar("V")
+LEAST_TRIES = 3
 RETRY_SECONDS = 5.0
 
 
@@ -79,8 +80,8 @@ class StepContext:
 
         An engine with a stuck thread (see `anchor`) reaches its store at one try and not at the next. An
         engine in a swarm gives up after 20 s if no manager attaches the container in time, as happens on a
-        busy machine with a manager that was just promoted ("context deadline exceeded"). So there are always
-        at least two tries.
+        busy machine with a manager that was just promoted ("context deadline exceeded"). A join of
+        the gossip that hangs for 30 s outlasts two such tries. So there are always at least three.
         """
         tries = 0
 
@@ -93,12 +94,12 @@ class StepContext:
         def temporary(error: EngineError) -> bool:
             return error.status == 500 or any(words in error.message for words in also)
 
-        try:
-            self.wait_despite(temporary, attempt, RETRY_SECONDS, interval=0.2)
-        except EngineError as e:
-            if tries > 1 or not temporary(e):
-                raise
-            act()
+        while True:
+            try:
+                return self.wait_despite(temporary, attempt, RETRY_SECONDS, interval=0.2)
+            except EngineError as e:
+                if tries >= LEAST_TRIES or not temporary(e):
+                    raise
 
     def wait_despite(
         self,

@@ -76,7 +76,10 @@ class ResizeIngress(SwarmChange):
 @frozen
 class JoinSwarm(HostStep):
     """``via`` is a manager's host: it is asked for the join token only when this step runs. ``remotes`` are
-    the managers' addresses with their ports. For the last three, see `Engine.join_swarm`."""
+    the managers' addresses with their ports. For the three after ``manager``, see `Engine.join_swarm`.
+
+    ``new``: the swarm has no users yet, so nobody waits until a manager has caught up with the leader. That
+    often takes until the leader's next heartbeat, a second."""
 
     address: str
     via: str
@@ -85,6 +88,7 @@ class JoinSwarm(HostStep):
     port: int = MANAGER_PORT
     data_path: str = ""
     availability: str = ""
+    new: bool = False
 
     def __str__(self) -> str:
         at = self.address if self.port == MANAGER_PORT else with_port(self.address, self.port)
@@ -108,6 +112,8 @@ class JoinSwarm(HostStep):
             if e.status != 503 or "background" not in e.message:
                 raise
             late = e
+        if self.new and not late:
+            return
         try:
             context.wait(
                 lambda: swarm.member(engine).active,

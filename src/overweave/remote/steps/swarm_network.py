@@ -10,7 +10,7 @@ from overweave.core.model import PROBE_LABEL
 from overweave.core.protocols import EngineReader, unless_gone
 from overweave.core.waiting import holds_within
 from overweave.remote.facts.parsing import nested
-from overweave.remote.facts.swarm.records import known_names
+from overweave.remote.facts.swarm.records import INGRESS, known_names
 from overweave.remote.undo import UndoRecord, call
 
 from .base import HostStep, MeshStep, SwarmChange
@@ -19,7 +19,10 @@ from .context import RETRY_SECONDS, StepContext
 RESERVATION = "overweave-reservation"
 GOSSIP_SECONDS = 2.0
 """An engine repeats news eight times, 0.2 s apart. What has not arrived by then is lost."""
+EXCHANGE_SECONDS = 35.0
+"""Each engine exchanges all that it knows with another one every 30 s, and waits as long for an answer."""
 ROUNDS = 3
+INGRESS_SANDBOX = "ingress-sbox"
 
 
 @frozen
@@ -75,6 +78,46 @@ class EndReservation(SwarmChange):
 
     def run(self, context: StepContext) -> None:
         context.engine(self.host).remove_service(RESERVATION)
+
+
+@frozen
+class AwaitGossip(MeshStep):
+    """An engine that joins a network exchanges its records with each engine there. One that has missed the
+    newcomer's arrival in the gossip does not answer, so the join hangs for 30 s, and a container's start
+    fails after 20 (networkdb, ``bulkSyncNode``).
+
+    The ingress network is each engine's first. Either all engines list each other on it, or all have finished
+    their join. The second is enough, since the list also lacks an engine whose later news was lost.
+    """
+
+    engines: tuple[str, ...]
+
+    @property
+    def hosts(self) -> tuple[str, ...]:
+        return self.engines
+
+    def __str__(self) -> str:
+        return f"wait until all {len(self.engines)} engines have heard of each other"
+
+    def run(self, context: StepContext) -> None:
+        """What does not come in time is left to the next steps, which report their own errors."""
+        unaware, joining = set(self.engines), set(self.engines)
+
+        def ask(host: str) -> None:
+            ingress = unless_gone(context.engine(host).network, INGRESS) or {}
+            if len(ingress.get("Peers") or ()) >= len(self.engines):
+                unaware.discard(host)
+            if INGRESS_SANDBOX in (ingress.get("Containers") or ()):
+                joining.discard(host)
+
+        def settled() -> bool:
+            context.each(sorted(unaware | joining), ask)
+            return not (unaware and joining)
+
+        holds_within(EXCHANGE_SECONDS, settled, context.clock, interval=0.2)
+
+    def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
+        return ()
 
 
 @frozen

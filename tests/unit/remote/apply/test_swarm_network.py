@@ -1,14 +1,15 @@
-"""Tests which anchors are restarted, on engines whose gossip loses what a test says."""
+"""Tests the steps around a new swarm's anchors, on engines whose gossip loses what a test says."""
 
 from __future__ import annotations
 
 from types import SimpleNamespace
 
+import pytest
 from tests.contract.fakes import FakeClock, FakeStore
 
 from overweave.core.parallel import Cancel
 from overweave.remote.steps.context import StepContext
-from overweave.remote.steps.swarm_network import ROUNDS, SpreadNames
+from overweave.remote.steps.swarm_network import EXCHANGE_SECONDS, ROUNDS, AwaitGossip, SpreadNames
 
 HOSTS = "abcde"
 
@@ -58,3 +59,29 @@ def test_an_anchor_that_stays_unknown_is_left_to_the_proof():
 
 def test_an_engine_that_misses_most_anchors_is_left_to_the_proof():
     assert Gossip(b=1, c=1, d=1).spread() == []
+
+
+@pytest.mark.parametrize(
+    ("heard", "joined", "waited"),
+    [(0, 30, 0), (30, 0, 0), (12, 30, 12), (99, 30, 30), (99, 99, EXCHANGE_SECONDS)],
+)
+def test_anchors_wait_while_a_join_hangs_for_an_engine_that_has_missed_it(heard, joined, waited):
+    """Host a has ``heard`` of b, and b has ``joined`` the ingress network, after so many seconds."""
+    clock = FakeClock()
+    started = clock.monotonic()
+
+    def engine(host):
+        def network(name):
+            seconds = clock.monotonic() - started
+            peers = [{"Name": peer} for peer in HOSTS if (host, peer) != ("a", "b") or seconds >= heard]
+            return {
+                "Peers": peers,
+                "Containers": {"ingress-sbox": {}} if host != "b" or seconds >= joined else {},
+            }
+
+        return SimpleNamespace(network=network)
+
+    hosts = {host: SimpleNamespace(engine=engine(host)) for host in HOSTS}
+    context = StepContext(hosts, FakeStore(), clock, Cancel(), lambda host, text: None)
+    AwaitGossip("", "why", tuple(HOSTS)).run(context)
+    assert clock.monotonic() - started == pytest.approx(waited, abs=1)
