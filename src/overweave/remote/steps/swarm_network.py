@@ -19,8 +19,10 @@ from .context import RETRY_SECONDS, StepContext
 RESERVATION = "overweave-reservation"
 GOSSIP_SECONDS = 2.0
 """An engine repeats news eight times, 0.2 s apart. What has not arrived by then is lost."""
-EXCHANGE_SECONDS = 35.0
-"""Each engine exchanges all that it knows with another one every 30 s, and waits as long for an answer."""
+EXCHANGE_SECONDS = 65.0
+"""An engine's first full exchange with another one is due 30 to 60 s after its start (memberlist)."""
+JOIN_SECONDS = 15.0
+"""A join that ends later than this has given up on an engine."""
 ROUNDS = 3
 INGRESS_SANDBOX = "ingress-sbox"
 
@@ -87,7 +89,8 @@ class AwaitGossip(MeshStep):
     fails after 20 (networkdb, ``bulkSyncNode``).
 
     The ingress network is each engine's first. Either all engines list each other on it, or all have finished
-    their join. The second is enough, since the list also lacks an engine whose later news was lost.
+    their join in time. The second is enough, since the list also lacks an engine whose later news was lost.
+    Nothing but a leave of the swarm makes an engine announce itself again, so this can only wait.
     """
 
     engines: tuple[str, ...]
@@ -102,12 +105,13 @@ class AwaitGossip(MeshStep):
     def run(self, context: StepContext) -> None:
         """What does not come in time is left to the next steps, which report their own errors."""
         unaware, joining = set(self.engines), set(self.engines)
+        in_time = context.clock.monotonic() + JOIN_SECONDS
 
         def ask(host: str) -> None:
             ingress = unless_gone(context.engine(host).network, INGRESS) or {}
             if len(ingress.get("Peers") or ()) >= len(self.engines):
                 unaware.discard(host)
-            if INGRESS_SANDBOX in (ingress.get("Containers") or ()):
+            if INGRESS_SANDBOX in (ingress.get("Containers") or ()) and context.clock.monotonic() < in_time:
                 joining.discard(host)
 
         def settled() -> bool:

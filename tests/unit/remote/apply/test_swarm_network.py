@@ -63,7 +63,7 @@ def test_an_engine_that_misses_most_anchors_is_left_to_the_proof():
 
 @pytest.mark.parametrize(
     ("heard", "joined", "waited"),
-    [(0, 30, 0), (30, 0, 0), (12, 30, 12), (99, 30, 30), (99, 99, EXCHANGE_SECONDS)],
+    [(0, 30, 0), (30, 0, 0), (12, 30, 12), (45, 30, 45), (99, 99, EXCHANGE_SECONDS)],
 )
 def test_anchors_wait_while_a_join_hangs_for_an_engine_that_has_missed_it(heard, joined, waited):
     """Host a has ``heard`` of b, and b has ``joined`` the ingress network, after so many seconds."""

@@ -1,0 +1,35 @@
+"""The gossip of a new swarm loses the arrival of an engine, as it does by chance in large fleets."""
+
+from __future__ import annotations
+
+import shlex
+
+import pytest
+from tests.lab.bed import SLOT, bed_of, fresh
+from tests.lab.marks import CURRENT
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+# From the deployment's first change on, so that preflight sees no rule.
+DROP_UNTIL_JOINED = """\
+until [ -d /var/lib/overweave/undo ]; do sleep 0.05; done
+iptables -I {rule} -j DROP
+until (: < /dev/tcp/{peer}/7946) 2> /dev/null; do sleep 0.1; done
+sleep {seconds}
+iptables -D {rule} -j DROP
+"""
+NEWS_SECONDS = 3
+"""Engines repeat news for less than this."""
+
+
+def test_no_anchor_fails_to_start_for_an_engine_that_has_missed_another(tmp_path):
+    net = f"10.94.{100 + SLOT}"
+    with bed_of(fresh(f"g{SLOT}", hosts=5, subnet=f"{net}.0/24", engines=[CURRENT]), tmp_path) as bed:
+        deaf = DROP_UNTIL_JOINED.format(
+            rule="INPUT -p udp --dport 7946", peer=f"{net}.15", seconds=NEWS_SECONDS
+        )
+        late = DROP_UNTIL_JOINED.format(rule="OUTPUT -p tcp --dport 2377", peer=f"{net}.14", seconds=0)
+        for name, script in (("host4", deaf), ("host5", late)):
+            bed.do(name, f"systemd-run --quiet bash -c {shlex.quote(script)}")
+        ran = bed.deploy(seconds=300).ok()
+        assert "20 of 20 directed pairs green" in ran.out
+        assert "attaching to network failed" not in bed.do("host5", "journalctl -u docker")
