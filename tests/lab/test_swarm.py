@@ -154,6 +154,7 @@ def test_the_runbook_for_secrets_replaces_its_tokens_and_its_ca(swarm):
         token = swarm.do("host1", "docker swarm join-token -q worker")
         return {swarm.do("host1", "docker swarm ca"), token.rpartition("-")[2]}
 
+    swarm.deploy("--backend", "swarm").ok()
     old = secrets()
     assert GREEN in swarm.fab("runbook.rotate-secrets").ok().out
     assert secrets().isdisjoint(old)

@@ -83,6 +83,8 @@ def virtual_machine(bed: Bed) -> Iterator[VirtualMachine]:
         must("ip", "-netns", space, "-batch", "-", stdin=CABLE.encode())
         qemu = subprocess.Popen(
             (
+                # With a share of a busy core, it would miss the product's time limits.
+                *("chrt", "--rr", "1"),
                 *("setpriv", "--pdeathsig", "KILL", "nsenter", f"--net=/run/netns/{space}", QEMU),
                 *("-nodefaults", "-accel", "tcg,tb-size=512", "-m", "1024", "-display", "none"),
                 *("-serial", f"file:{bed.folder}/console", "-device", "virtio-rng-pci"),
