@@ -197,6 +197,10 @@ if [ -d /srv/engine ]; then
     publish docker-ce
     cd /
 fi
+# As on RHEL. Debian's unit counts as started at once, and an engine that starts before it never uses it.
+mkdir -p /usr/lib/systemd/system/firewalld.service.d
+{ echo [Service]; echo Type=dbus; echo BusName=org.fedoraproject.FirewallD1; } \\
+    > /usr/lib/systemd/system/firewalld.service.d/ready.conf
 systemctl enable firewalld.service NetworkManager.service
 systemctl disable ssh.service
 mv /usr/lib/systemd/system/ssh.service /usr/lib/systemd/system/sshd.service
