@@ -108,12 +108,13 @@ def test_an_underlay_of_ipv6_addresses_is_measured(spaces, benched):
 
 
 def test_figures_are_what_the_link_is_like(spaces, benched):
-    narrow = ("rate", "100mbit", "burst", "64k", "latency", "50ms")
+    """The link is so narrow that a busy machine fills it, too."""
+    narrow = ("rate", "10mbit", "burst", "16k", "latency", "200ms")
     spaces[ONE].do("tc", "qdisc", "add", "dev", "eth0", "root", "tbf", *narrow)
-    (result,) = benched(ONE, TWO, seconds=0.5).pairs
+    (result,) = benched(ONE, TWO, seconds=1).pairs
     for plane in result.planes.values():
         for flow in plane.flows.values():
-            assert 70e6 < flow.bits_per_second < 115e6
+            assert 7e6 < flow.bits_per_second < 11.5e6
 
 
 def drop(space, *rule):
