@@ -27,13 +27,14 @@ hosts:
 
 groups: {frontends: [web1, web2]}   # names for -H
 
-backend: auto                 # auto, swarm, consul or etcd: docs/backends.md
+backend: auto                 # auto, swarm, routed, consul or etcd: docs/backends.md
 
 network:
   name: overweave
   subnet: 10.211.0.0/16       # must not overlap a route or a Docker network of any host
   mtu: 1500                   # of the UNDERLAY; containers get 50 less. Default: measured
   options: {}                 # driver options, as for `docker network create -o`
+  ipv6: false                 # dual stack, only with the routed backend; default: unchanged
 
 underlay:                     # encrypts all traffic between the hosts; short form: `underlay: wireguard`
   kind: wireguard             # the only kind: docs/tunnel.md
@@ -69,6 +70,11 @@ swarm:
   port: 4789                  # UDP port of VXLAN
   autolock: false             # restarted managers wait for a key; default: unchanged
   pool: 10.30.0.0/16          # address pool for networks without a subnet; default: a free range
+
+routed:                       # for the routed backend: docs/routed.md. What is left out stays as the hosts have it
+  mode: vxlan                 # or direct: plain routes between hosts on one link
+  port: 8472                  # UDP port of VXLAN
+  slice: 24                   # prefix length of each host's slice; default: by the range and the fleet
 
 images:
   probe: busybox:1.36         # a busybox for the anchors and probes; default: each host makes an image of its own

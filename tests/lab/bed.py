@@ -504,6 +504,8 @@ systemctl --quiet disable --now overweave-boot.service overweave-backup.timer 2>
 systemctl --quiet disable --now overweave-address.service overweave-consul.service 2>/dev/null
 systemctl --quiet disable --now overweave-tunnel.service overweave-monitor.service 2>/dev/null
 systemctl --quiet disable overweave-guard-first.service 2>/dev/null
+systemctl --quiet disable --now overweave-routed.service 2>/dev/null
+sh /var/lib/overweave/routed/start.sh down 2>/dev/null
 sh /etc/overweave/tunnel/guard.sh down 2>/dev/null
 sh /etc/overweave/tunnel/routes.sh set < /dev/null 2>/dev/null
 rm -rf /var/backups/overweave /var/lib/systemd/timers/stamp-overweave-backup.timer
@@ -511,7 +513,7 @@ rm -rf /etc/systemd/system/docker.service.d /etc/overweave /var/lib/overweave /e
 rm -f /etc/systemd/system/overweave-boot.service /etc/systemd/system/overweave-backup.*
 rm -f /etc/systemd/system/overweave-address.service /etc/systemd/system/overweave-consul.service
 rm -f /etc/systemd/system/overweave-tunnel.service /etc/systemd/system/overweave-guard-first.service
-rm -f /etc/systemd/system/overweave-monitor.service
+rm -f /etc/systemd/system/overweave-monitor.service /etc/systemd/system/overweave-routed.service
 systemctl daemon-reload
 systemctl reset-failed docker docker.socket
 systemctl stop docker.socket docker

@@ -16,6 +16,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
 OLD_ENGINES = {"consul": "20.10-consul", "etcd": "20.10-etcd"}
 TWO, OF_TWO = ("-H", "host1,host2"), "2 of 2 directed pairs green"
 FLUSH = """\
+! systemctl stop overweave-routed 2> /dev/null || exec ip route flush proto 87
 for ns in /var/run/docker/netns/1-*; do
   nsenter --net=$ns bridge fdb show | awk '/ dst / { print $1, $3 }' |
     while read -r mac device; do nsenter --net=$ns bridge fdb delete $mac dev $device self; done

@@ -36,7 +36,8 @@ from .capture import (
 from .commands import run
 from .loop import Loop
 from .protocol import report
-from .sockets import received
+from .routed_config import BRIDGE
+from .sockets import family_of, received
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -77,14 +78,14 @@ def gossip_type(packet: Packet) -> int | None:
     return data[0] if (has_map and has_key) or (packet.protocol == UDP and data[0] > 1) else None
 
 
-def second_interfaces(links: str, tunnel: str) -> list[int]:
-    """The indexes, in the output of `ip -o -d link`, of the tunnel and of the ports of bonds and bridges. A
-    packet that leaves there was counted at another interface."""
+def second_interfaces(links: str, *names: str) -> list[int]:
+    """The indexes, in the output of `ip -o -d link`, of these interfaces and of the ports of bonds and
+    bridges. A packet that leaves there was counted at another interface."""
     return [
         int(words[0][:-1])
         for words in map(str.split, links.splitlines())
         if len(words) > 2 and words[0][:-1].isdigit()
-        if words[1][:-1].partition("@")[0] == tunnel
+        if words[1][:-1].partition("@")[0] in names
         or any(w.endswith("_slave") and w != "vrf_slave" for w in words[2:])
     ]
 
@@ -112,17 +113,38 @@ def filters(
     return [encrypted, vxlan, to_peers + ip(version, TCP, UDP) + to_port(GOSSIP_PORT)]
 
 
+def routed_filters(subnets: list[str], skipped: list[int]) -> list[Filter]:
+    """For packets that leave for the ranges of a routed network. Of IPv6, the first four bytes count."""
+    leaves = load(DIRECTION) + one_of(socket.PACKET_OUTGOING) + load(INTERFACE) + none_of(*skipped)
+    tests = []
+    for subnet in subnets:
+        address, _, length = subnet.partition("/")
+        ethertype, at = (ETHER_IPV6, 24) if ":" in address else (ETHER_IPV4, 16)
+        first = number_at(socket.inet_pton(family_of(address), address), 0, 4)
+        bits = 0xFFFFFFFF << max(32 - int(length), 0) & 0xFFFFFFFF
+        tests.append(leaves + load(ETHERTYPE) + one_of(ethertype) + load(at) + mask(bits) + one_of(first))
+    return tests
+
+
 def main(token: str, port: str, vnis: str, tunnel_port: str, tunnel: str, *peers: str) -> None:
-    """``vnis`` are separated by commas. ``tunnel_port`` is 0 where the engines encrypt with ESP."""
+    """``vnis`` are separated by commas. ``tunnel_port`` is 0 where the engines encrypt with ESP. Among the
+    ``peers`` may be the ranges of a routed network."""
+    subnets, peers = [one for one in peers if "/" in one], tuple(one for one in peers if "/" not in one)
     try:
-        skipped = second_interfaces(run("ip", "-o", "-d", "link"), tunnel)
+        links = run("ip", "-o", "-d", "link")
     except OSError as e:
         return report(token, "failed", f"ip link: {e}")
     wanted = filters(
-        int(port), [int(vni) for vni in vnis.split(",") if vni], int(tunnel_port), peers, skipped
+        int(port),
+        [int(vni) for vni in vnis.split(",") if vni],
+        int(tunnel_port),
+        peers,
+        second_interfaces(links, tunnel),
     )
     try:
         encrypted, vxlan, gossip = map(packet_socket, wanted)
+        unwrapped = routed_filters(subnets, second_interfaces(links, tunnel, BRIDGE, "lo"))
+        routed = [packet_socket(*unwrapped)] if unwrapped else []
     except OSError as e:
         return report(token, "failed", f"no packet socket: {e.strerror}")
     loop = Loop()
@@ -155,7 +177,9 @@ def main(token: str, port: str, vnis: str, tunnel_port: str, tunnel: str, *peers
     def end(*_: str) -> None:
         read_vxlan()
         read_gossip()
-        report(token, "sent", count_passed(vxlan) + clear_gossip, count_passed(encrypted))
+        report(
+            token, "sent", sum(map(count_passed, (vxlan, *routed))) + clear_gossip, count_passed(encrypted)
+        )
         report(token, "bye")
 
     loop.on_readable(vxlan, read_vxlan)

@@ -1,4 +1,4 @@
-"""Asks the engine's resolver for IPv4 addresses, from the network namespace of a container."""
+"""Asks the engine's resolver for addresses, from the network namespace of a container."""
 
 from __future__ import annotations
 
@@ -9,20 +9,21 @@ from .loop import BURST, Loop
 from .sockets import error_name
 
 RESOLVER = ("127.0.0.11", 53)
-HEADER, TYPE_A, CLASS_IN, RECURSE = 12, 1, 1, 0x0100
+HEADER, TYPE_A, TYPE_AAAA, CLASS_IN, RECURSE = 12, 1, 28, 1, 0x0100
+FAMILIES = {(TYPE_A, 4): socket.AF_INET, (TYPE_AAAA, 16): socket.AF_INET6}
 TCP_SECONDS = 5
 RETRY_SECONDS = 0.8
 
 
-def query(number: int, name: str, flags: int = 0) -> bytes:
+def query(number: int, name: str, flags: int = 0, kind: int = TYPE_A) -> bytes:
     labels = b"".join(
         bytes([len(label)]) + label for label in name.encode().split(b".") if 0 < len(label) < 64
     )
-    return struct.pack("!6H", number, flags, 1, 0, 0, 0) + labels + struct.pack("!xHH", TYPE_A, CLASS_IN)
+    return struct.pack("!6H", number, flags, 1, 0, 0, 0) + labels + struct.pack("!xHH", kind, CLASS_IN)
 
 
-def addresses_in(answer: bytes) -> list[str]:
-    """The A records of an answer, as far as it can be read."""
+def addresses_in(answer: bytes, wanted: int = TYPE_A) -> list[str]:
+    """The A or AAAA records of an answer, as far as it can be read."""
     questions, records = struct.unpack_from("!HH", answer.ljust(HEADER, b"\0"), 4)
     at, addresses = HEADER, []
     for index in range(questions + records):
@@ -37,8 +38,8 @@ def addresses_in(answer: bytes) -> list[str]:
             continue
         kind, size = struct.unpack("!H6xH", answer[at : at + 10].ljust(10, b"\0"))
         at += 10 + size
-        if (kind, size) == (TYPE_A, 4) and at <= len(answer):
-            addresses.append(socket.inet_ntoa(answer[at - 4 : at]))
+        if kind == wanted and (kind, size) in FAMILIES and at <= len(answer):
+            addresses.append(socket.inet_ntop(FAMILIES[kind, size], answer[at - size : at]))
     return addresses
 
 
@@ -62,10 +63,11 @@ class Lookups:
     next rounds of gossip.
     """
 
-    def __init__(self, loop: Loop, names: dict[int, str], seconds: float) -> None:
+    def __init__(self, loop: Loop, names: dict[int, str], seconds: float, kind: int = TYPE_A) -> None:
+        self._kind = kind
         self.addresses: dict[int, str] = {}
         self.errors: dict[int, str] = {}
-        self.pending = {number: query(number, name, RECURSE) for number, name in names.items()}
+        self.pending = {number: query(number, name, RECURSE, kind) for number, name in names.items()}
         try:
             self._socket = socket.socket(type=socket.SOCK_DGRAM)
             self._socket.setblocking(False)
@@ -100,7 +102,7 @@ class Lookups:
             number = int.from_bytes(answer[:2], "big")
             if len(answer) < HEADER or number not in self.pending:
                 continue
-            if addresses := addresses_in(answer):
+            if addresses := addresses_in(answer, self._kind):
                 self.addresses[number] = addresses[0]
                 del self.pending[number]
             else:

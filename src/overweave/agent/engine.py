@@ -48,13 +48,26 @@ class Engine:
             with contextlib.suppress(ConnectionError):
                 return _exchange(self._stream, path)
             self._close()
+        with self._connect() as sock:
+            self._stream = sock.makefile("rwb")
+        return _exchange(self._stream, path)
+
+    def stream(self, path: str) -> socket.socket:
+        """A connection of its own, for an answer that does not end. Raises `EngineError`."""
+        try:
+            sock = self._connect()
+            sock.sendall(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+        except OSError as e:
+            raise EngineError(f"the engine does not answer: {e.strerror or e}") from e
+        return sock
+
+    def _connect(self) -> socket.socket:
         if _would_be_started():
             raise EngineError("the engine does not run")
         with socket.socket(socket.AF_UNIX) as sock:
             sock.settimeout(self._seconds)
             sock.connect(SOCKET)
-            self._stream = sock.makefile("rwb")
-        return _exchange(self._stream, path)
+            return sock.dup()
 
     def _close(self) -> None:
         stream, self._stream = self._stream, None

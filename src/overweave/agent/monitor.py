@@ -5,11 +5,9 @@ One thread measures. Two more answer Prometheus and the other monitors, so that 
 
 from __future__ import annotations
 
-import contextlib
 import gc
 import os
 import signal
-import socket
 import sys
 import threading
 import time
@@ -24,12 +22,12 @@ from .monitor_state import metrics
 from .monitor_surveys import Surveys
 from .records import NO_PEER, Host, Listing, Result, Settings, parse
 from .server import Server
+from .service import end_with_any_thread, notify, read_key
 from .survey import Surveyor
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-LEAST_KEY_BYTES = 16
 STATE_FILE, TEXTFILE = "state.json", "overweave-monitor.prom"
 
 
@@ -63,13 +61,13 @@ class Monitor:
         for loop in (scraping, peers):
             threading.Thread(target=loop.run, daemon=True).start()
         self._output.start()
-        _notify("READY=1")
+        notify("READY=1")
         gc.freeze()
         try:
             while True:
                 self._follow_settings()
                 pause = self._prober.measure(*self._ask(*self._prober.begin()))
-                _notify("WATCHDOG=1")
+                notify("WATCHDOG=1")
                 # A round leaves its packets in cycles, which Python would collect only after many rounds.
                 gc.collect()
                 time.sleep(pause)
@@ -138,25 +136,8 @@ def _listen(loop: Loop, address: str, port: int, answer: Callable[[bytes], bytes
         raise SystemExit(f"can't listen at {address}, TCP {port}: {e.strerror}") from None
 
 
-def _notify(message: str) -> None:
-    """Tell systemd, if it listens."""
-    if path := os.environ.get("NOTIFY_SOCKET"):
-        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
-            sock.sendto(message.encode(), "\0" + path[1:] if path[0] == "@" else path)
-
-
 def main(config_path: str, key_path: str, folder: str) -> None:
     """``folder`` gets the state after each round, for `fab watch`."""
-
-    def crash(arguments: threading.ExceptHookArgs) -> None:
-        # Without one of its threads it would be half a monitor. systemd starts a whole one.
-        sys.__excepthook__(*arguments[:3])  # type: ignore[arg-type]
-        os._exit(1)
-
-    threading.excepthook = crash
+    end_with_any_thread()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-    with open(key_path, "rb") as file:
-        key = file.read().strip()
-    if len(key) < LEAST_KEY_BYTES:
-        raise SystemExit(f"the key in {key_path} is too short: delete it, and run `overweave deploy-overlay`")
-    Monitor(config_path, key, folder).run()
+    Monitor(config_path, read_key(key_path), folder).run()

@@ -10,14 +10,23 @@ import struct
 import time
 
 from .loop import BURST, Loop
-from .packets import echo_request, ip_payload
-from .sockets import IP_MTU_DISCOVER, IP_PMTUDISC_PROBE, enlarge_buffer, error_name, received
+from .packets import IPV4_HEADER, IPV6_HEADER, echo_request, ip_payload
+from .sockets import (
+    IP_MTU_DISCOVER,
+    IP_PMTUDISC_PROBE,
+    IPV6_DONTFRAG,
+    IPV6_MTU_DISCOVER,
+    enlarge_buffer,
+    error_name,
+    received,
+)
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
 ECHO_REPLY, UNREACHABLE, ECHO_REQUEST, TIME_EXCEEDED = 0, 3, 8, 11
+ECHO_REQUEST6, ECHO_REPLY6 = 128, 129
 SOL_RAW, ICMP_FILTER = 255, 1
 SMALL = 84
 """Bytes of a small request with its IP header, as ping sends it."""
@@ -30,16 +39,27 @@ class Pinger:
     """
 
     def __init__(
-        self, loop: Loop, token: str, on_error: Callable[[str, bytes], object] | None = None
+        self,
+        loop: Loop,
+        token: str,
+        on_error: Callable[[str, bytes], object] | None = None,
+        *,
+        ipv6: bool = False,
     ) -> None:
+        self._ipv6 = ipv6
         self._loop, self._token, self._on_error = loop, bytes.fromhex(token), on_error
         self._sequence = itertools.count()
         self._unanswered: dict[bytes, tuple[Series, float]] = {}
-        self._socket = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)
+        if ipv6:
+            self._socket = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)
+            self._socket.setsockopt(socket.IPPROTO_IPV6, IPV6_MTU_DISCOVER, IP_PMTUDISC_PROBE)
+            self._socket.setsockopt(socket.IPPROTO_IPV6, IPV6_DONTFRAG, 1)
+        else:
+            self._socket = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)
+            self._socket.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
+            types = (ECHO_REPLY, UNREACHABLE, TIME_EXCEEDED) if on_error else (ECHO_REPLY,)
+            self._socket.setsockopt(SOL_RAW, ICMP_FILTER, struct.pack("i", ~sum(1 << kind for kind in types)))
         self._socket.setblocking(False)
-        self._socket.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
-        types = (ECHO_REPLY, UNREACHABLE, TIME_EXCEEDED) if on_error else (ECHO_REPLY,)
-        self._socket.setsockopt(SOL_RAW, ICMP_FILTER, struct.pack("i", ~sum(1 << kind for kind in types)))
         enlarge_buffer(self._socket)
         loop.on_readable(self._socket, self._receive)
 
@@ -55,6 +75,9 @@ class Pinger:
     def _send(self, series: Series) -> None:
         mark = self._token + os.urandom(8)
         packet = echo_request(struct.pack("!H", next(self._sequence) & 0xFFFF) + mark, series.size)
+        if self._ipv6:
+            # Its header is longer, and the kernel computes the checksum.
+            packet = bytes([ECHO_REQUEST6]) + packet[1 : IPV4_HEADER - IPV6_HEADER]
         series.sent += 1
         self._unanswered[mark] = series, time.monotonic()
         try:
@@ -65,10 +88,10 @@ class Pinger:
         self._receive()
 
     def _receive(self) -> None:
-        for packet, (sender, _) in itertools.islice(received(self._socket), BURST):
-            message = ip_payload(packet)
+        for packet, (sender, *_) in itertools.islice(received(self._socket), BURST):
+            message = packet if self._ipv6 else ip_payload(packet)
             mark = message[8 : 16 + len(self._token)]
-            if message[:1] != bytes([ECHO_REPLY]):
+            if message[:1] != bytes([ECHO_REPLY6 if self._ipv6 else ECHO_REPLY]):
                 if self._on_error:
                     self._on_error(sender, message)
             elif mark in self._unanswered:

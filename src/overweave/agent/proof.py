@@ -19,11 +19,11 @@ import socket
 import time
 from functools import partial
 
-from .dns import Lookups
+from .dns import TYPE_A, TYPE_AAAA, Lookups
 from .loop import BURST, Loop
 from .ping import Pinger, Series
 from .protocol import report
-from .sockets import enlarge_buffer, error_name, received
+from .sockets import enlarge_buffer, error_name, family_of, received
 from .transfer import Receiver, Sender, stream_of
 
 PINGS, MORE_PINGS = 5, 20
@@ -83,13 +83,14 @@ class Endpoint:
         self._senders: dict[int, Sender] = {}
         self._datagrams: set[tuple[int, bytes]] = set()
         self._stream = stream_of(token)
+        self._kind = TYPE_AAAA if ":" in address else TYPE_A
         receiver = Receiver(loop, address, token, self._stream)
-        self._udp = socket.socket(type=socket.SOCK_DGRAM)
+        self._udp = socket.socket(family_of(address), socket.SOCK_DGRAM)
         self._udp.setblocking(False)
         enlarge_buffer(self._udp)
         self._udp.bind((address, 0))
         loop.on_readable(self._udp, self._receive_datagrams)
-        self._pinger = Pinger(loop, token)
+        self._pinger = Pinger(loop, token, ipv6=":" in address)
         self.ports = receiver.port, self._udp.getsockname()[1]
 
     def obey(self, command: str, *words: str) -> None:
@@ -107,7 +108,7 @@ class Endpoint:
     def _light(self) -> None:
         self._began = time.monotonic()
         names = {number: peer.name for number, peer in self._with_check("dns").items()}
-        self._lookups = Lookups(self._loop, names, self._timeout)
+        self._lookups = Lookups(self._loop, names, self._timeout, self._kind)
         self._pinged = self._with_check("icmp", "mtu")
         for peer in self._pinged.values():
             self._warm_up(peer)

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 PROBE_LABEL = "io.overweave.probe"
 """Of the containers that a proof starts for a moment."""
+ROUTED_LABEL = "io.overweave.routed"
+"""Of each host's bridge of a routed network. Its value is the range."""
 SWARM_TASK_LABEL = "com.docker.swarm.task.id"
 """The label of a container that a swarm created. The swarm replaces it by itself, and an old one that is
 started again would run beside the new one."""

@@ -19,6 +19,19 @@ MOST_CLIENTS, MOST_BYTES, MOST_SECONDS = 32, 8192, 5.0
 IP_FREEBIND = 15
 
 
+def listen(address: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM) -> socket.socket:
+    """Raises `OSError`."""
+    sock = socket.socket(family_of(address), kind)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, kind == socket.SOCK_STREAM)
+    # At boot, the address may come later.
+    sock.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, 1)
+    sock.bind((address, port))
+    if kind == socket.SOCK_STREAM:
+        sock.listen(512)
+    sock.setblocking(False)
+    return sock
+
+
 class Server:
     def __init__(
         self,
@@ -34,13 +47,7 @@ class Server:
         self._clients: dict[socket.socket, bytes] = {}
         self._accepted: dict[socket.socket, tuple[str, float]] = {}
         self._expiring = False
-        self.socket = socket.socket(family_of(address))
-        self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        # At boot, the address may come later.
-        self.socket.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, 1)
-        self.socket.bind((address, port))
-        self.socket.listen(128)
-        self.socket.setblocking(False)
+        self.socket = listen(address, port)
         loop.on_readable(self.socket, self._accept)
 
     def _accept(self) -> None:

@@ -14,7 +14,7 @@ from .dns import RESOLVER
 from .engine import Engine, EngineError
 from .listeners import ANY, listeners
 from .namespaces import inside
-from .records import PROBE_LABEL, SWARM_TASK_LABEL, Endpoint, Listing, Published, is_ip
+from .records import PROBE_LABEL, ROUTED_LABEL, SWARM_TASK_LABEL, Endpoint, Listing, Published, is_ip
 from .routing import route
 from .sender import Probe, send
 
@@ -63,6 +63,9 @@ class Survey(NamedTuple):
 
 
 class _Network(NamedTuple):
+    """``id`` is the same on all hosts."""
+
+    id: str
     spans: bool
     routed_by_host: bool
     bypasses_host: bool
@@ -132,8 +135,10 @@ class Surveyor:
         if network_id not in self._networks:
             raw = self._engine.get(f"/networks/{network_id}") or {}
             driver, is_open = raw.get("Driver"), not raw.get("Internal")
+            routed = (raw.get("Labels") or {}).get(ROUTED_LABEL)
             self._networks[network_id] = _Network(
-                spans=driver == "overlay" and not raw.get("Ingress"),
+                id=routed or network_id,
+                spans=bool(routed) or (driver == "overlay" and not raw.get("Ingress")),
                 routed_by_host=driver in ("overlay", "bridge") and is_open,
                 bypasses_host=driver in ("macvlan", "ipvlan") and is_open,
                 ingress=bool(raw.get("Ingress")),
@@ -157,7 +162,7 @@ class Surveyor:
                 name,
                 settings["SandboxKey"],
                 network,
-                e["NetworkID"],
+                networks[network].id,
                 e["IPAddress"],
                 dns_name(name, container_id, network, knows_all_names="DNSNames" in e),
             )

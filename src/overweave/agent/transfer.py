@@ -9,7 +9,7 @@ import struct
 import time
 
 from .loop import BURST, Loop
-from .sockets import error_name
+from .sockets import error_name, family_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ class Receiver:
     def __init__(self, loop: Loop, address: str, token: str, stream: bytes) -> None:
         self._loop, self._token, self._stream = loop, token.encode(), stream
         self.clients: list[str] = []
-        self.listener = socket.socket()
+        self.listener = socket.socket(family_of(address))
         self.listener.setblocking(False)
         self.listener.bind((address, 0))
         self.listener.listen(socket.SOMAXCONN)
@@ -48,7 +48,7 @@ class Receiver:
     def _accept(self) -> None:
         for _ in range(BURST):
             try:
-                sock, (client, _) = self.listener.accept()
+                sock, (client, *_) = self.listener.accept()
             except OSError as e:
                 if e.errno in (errno.EMFILE, errno.ENFILE):
                     # It stays readable for as long as no file descriptor is free.
@@ -98,7 +98,7 @@ class Sender:
         self.outcome = ""
         self.connected = False
         try:
-            self._socket = socket.socket()
+            self._socket = socket.socket(family_of(address))
         except OSError as e:
             self.outcome = error_name(e)
             return

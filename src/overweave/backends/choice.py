@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
+from overweave.core.engine_versions import FIRST_FOR_ROUTED, FIRST_WITHOUT_A_STORE, version
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
-from overweave.core.model import AUTO, CONSUL, ETCD, SWARM, TITLES, Fleet
+from overweave.core.model import AUTO, CONSUL, ETCD, ROUTED, SWARM, TITLES, Fleet
 from overweave.core.protocols import Progress
 from overweave.overlay.preflight.engine import forbidding_swarm
 from overweave.remote.facts.engine import Engine
@@ -22,7 +22,11 @@ from overweave.remote.facts.host import HostFacts
 from .cluster_store import placement
 
 FIRST_WITH_ATTACHABLE = (1, 13)
-ANNOUNCED = {ETCD: "the overlay has a store in etcd", SWARM: "the overlay uses Docker's own swarm mode"}
+ANNOUNCED = {
+    ETCD: "the overlay has a store in etcd",
+    SWARM: "the overlay uses Docker's own swarm mode",
+    ROUTED: "the network is routed",
+}
 
 
 def with_choice(fleet: Fleet, hosts: Mapping[str, HostFacts], progress: Progress | None) -> Fleet:
@@ -36,6 +40,13 @@ def with_choice(fleet: Fleet, hosts: Mapping[str, HostFacts], progress: Progress
 def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, str]:
     """The backend that ``auto`` stands for, and why."""
     engines = {n: e for n in fleet.names if isinstance(e := hosts[n].engine, Engine)}
+    existing = [network for name in fleet.names if (network := hosts[name].network(fleet.network.name))]
+    if name := next((n for n in fleet.names if hosts[n].routed.is_of(fleet.network.name)), ""):
+        return ROUTED, f"{name} has a slice of it already"
+    if any(network.routed for network in existing):
+        return ROUTED, "its bridges are there already"
+    if (fleet.network.ipv6 or fleet.routed.mode) and not existing:
+        return ROUTED, f"no other backend has {'IPv6' if fleet.network.ipv6 else 'a mode'}"
     for name in fleet.names:
         if kind := placement.kind_known_to(hosts[name]):
             return kind, f"{name} uses a cluster store already"
@@ -58,6 +69,10 @@ def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, s
     if {} in reasons:
         name, why = next(iter(without.items()))
         return kinds[reasons.index({})], f"{name} has {why}"
+    barred = {n: why for n, engine in engines.items() if (why := no_swarm(hosts[n], engine))}
+    if barred and not any(map(no_routed, engines.values())):
+        name, why = next(iter(barred.items()))
+        return ROUTED, f"for a swarm, {name} has {why}"
     if all(version(engine.version) >= FIRST_WITH_ATTACHABLE for engine in engines.values()):
         name, why = next(iter(without.items()))
         more = f", and {len(without) - 1} more" if len(without) > 1 else ""
@@ -90,6 +105,10 @@ def no_swarm(host: HostFacts, engine: Engine) -> str:
     if version(engine.version) < FIRST_WITH_ATTACHABLE:
         return f"Docker {engine.version}, without attachable networks"
     return next((setting.reason for setting in forbidding_swarm(host)), "")
+
+
+def no_routed(engine: Engine) -> str:
+    return f"Docker {engine.version}, before 20.10" if version(engine.version) < FIRST_FOR_ROUTED else ""
 
 
 @frozen
@@ -129,7 +148,10 @@ def abilities(fleet: Fleet, hosts: Mapping[str, HostFacts], known: Sequence[Find
 def _ability(host: HostFacts) -> Ability:
     engine = host.engine
     if not isinstance(engine, Engine):
-        return Ability(host.name, "no Docker", dict.fromkeys((*TITLES, SWARM), engine.why), "")
-    reasons = {kind: no_store(engine, kind) for kind in TITLES} | {SWARM: no_swarm(host, engine)}
-    uses = SWARM if engine.member.there else placement.kind_known_to(host)
+        return Ability(host.name, "no Docker", dict.fromkeys((*TITLES, SWARM, ROUTED), engine.why), "")
+    reasons = {kind: no_store(engine, kind) for kind in TITLES} | {
+        SWARM: no_swarm(host, engine),
+        ROUTED: no_routed(engine),
+    }
+    uses = SWARM if engine.member.there else placement.kind_known_to(host) or ROUTED * host.routed.there
     return Ability(host.name, engine.version, {name: why for name, why in reasons.items() if why}, uses)

@@ -21,8 +21,9 @@ def backends(c: FleetContext, options: Options = READING) -> None:
     Show which backends each host supports.
 
     A cluster store in Consul or etcd needs Docker up to 20.10, built with support for it. The engines' own
-    swarm needs Docker 1.13 or later. Also shows what a deployment would choose, and known faults of the
-    engines' versions. Exit code 4 if no backend fits all hosts.
+    swarm needs Docker 1.13 or later, and a routed network 20.10 or later. Also shows what a
+    deployment would choose, and known faults of the engines' versions. Exit code 4 if no backend fits all
+    hosts.
 
     Example: fab backends -H host1,host2
     """

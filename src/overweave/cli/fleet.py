@@ -12,7 +12,7 @@ from typing import Any
 
 from overweave.core import registry
 from overweave.core.errors import BadInventory, UsageError
-from overweave.core.model import ALL_AT_ONCE, IMAGES, Batch, Fleet, Host, Monitor, Tunnel
+from overweave.core.model import ALL_AT_ONCE, IMAGES, MODES, Batch, Fleet, Host, Monitor, Tunnel
 from overweave.core.wording import comma_list
 from overweave.inventory import build, decode, hosts_option, load, vagrant
 from overweave.inventory.fields import parse_subnet
@@ -35,6 +35,8 @@ def fleet(
     subnet: str | None = None,
     mtu: int = 0,
     backend: str = "",
+    ipv6: bool = False,
+    mode: str = "",
     encrypt: bool = False,
     install_docker: bool = False,
     monitor: bool = False,
@@ -70,6 +72,11 @@ def fleet(
                 f"--mtu: {mtu} is not an MTU", hint="take the underlay's, from 1280 to 65535 bytes"
             )
         changes["mtu"] = mtu
+    if ipv6:
+        changes["ipv6"] = True
+    if mode and mode not in MODES:
+        raise UsageError(f"--mode: there is no '{mode}'", hint=f"take {' or '.join(MODES)}")
+    chosen = replace(chosen, routed=replace(chosen.routed, mode=mode or chosen.routed.mode))
     if backend and not registry.find(backend):
         *others, last = registry.installed()
         raise UsageError(f"--backend: there is no '{backend}'", hint=f"take {', '.join(others)} or {last}")

@@ -38,7 +38,9 @@ WANTED = {
     "monitor": "leave a monitor on each host, which keeps probing and serves metrics for Prometheus",
     "no-monitor": "remove the hosts' monitors",
     "open-firewall": "add the rules that the fleet needs to each host's firewall, and keep them up to date",
-    "backend": "consul, etcd, swarm, or auto for what all hosts support (default: auto)",
+    "ipv6": "give containers IPv6 addresses, too; needs the routed backend",
+    "mode": "how a routed network's packets go between hosts: vxlan or direct (default: vxlan)",
+    "backend": "consul, etcd, swarm, routed, or auto for what all hosts support (default: auto)",
 }
 GONE = {"address": "the address that its engine advertised, if the other hosts don't know its name"}
 BATCH = {"batch": "how many engines restart at once, as in 1 or 25%, with a health gate after each batch"}
@@ -85,6 +87,8 @@ class Options:
     subnet: str | None = None
     mtu: int = 0
     backend: str = ""
+    ipv6: bool = False
+    mode: str = ""
     encrypt: bool = False
     install_docker: bool = False
     monitor: bool = False

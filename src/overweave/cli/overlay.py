@@ -32,6 +32,8 @@ PLANNING = CHECKING_NETWORK.plus(
     "subnet",
     "mtu",
     "backend",
+    "ipv6",
+    "mode",
     "encrypt",
     "install_docker",
     "open_firewall",

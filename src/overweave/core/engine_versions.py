@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+FIRST_FOR_ROUTED = (20, 10)
+"""The oldest engine that a routed network is tested with."""
 FIRST_WITHOUT_A_STORE = (22, 6)
 """23.0, by the name of its betas."""
 

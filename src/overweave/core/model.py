@@ -12,6 +12,7 @@ from ipaddress import IPv4Network
 from pathlib import Path
 
 from overweave.agent.records import PROBE_LABEL as PROBE_LABEL
+from overweave.agent.records import ROUTED_LABEL as ROUTED_LABEL
 from overweave.agent.records import Accept, Target
 
 from .command import Secret
@@ -27,6 +28,8 @@ SPEC_LABEL = "io.overweave.spec"
 ANCHOR_LABEL = "io.overweave.anchor"
 """Labels of Overweave's containers: the run of a probe, the digest of the spec, and the network of an anchor.
 Names can't identify them, because the next inventory may call the host something else."""
+OVERHEAD_LABEL = "io.overweave.overhead"
+"""Of a routed network: the bytes that its MTU leaves for VXLAN."""
 OWN_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL})
 """Each of Overweave's containers has one of these."""
 OWN_LOG = {"Type": "json-file", "Config": {"max-size": "10m", "max-file": "3"}}
@@ -91,12 +94,14 @@ class Host:
 
 @frozen
 class Network:
-    """``mtu`` is the underlay's, in bytes; None: the smallest of the hosts' interfaces and paths."""
+    """``mtu`` is the underlay's, in bytes; None: the smallest of the hosts' interfaces and paths. ``ipv6``:
+    containers have IPv6 addresses, too; None leaves that as it is."""
 
     name: str = "overweave"
     subnet: IPv4Network = IPv4Network("10.211.0.0/16")
     mtu: int | None = None
     options: Mapping[str, str] = field(default_factory=dict)
+    ipv6: bool | None = None
 
 
 CONTAINER, SERVICE = "container", "service"
@@ -138,9 +143,9 @@ class Schedule:
         return self.every
 
 
-AUTO, CONSUL, ETCD, SWARM = "auto", "consul", "etcd", "swarm"
-"""The backends of the overlay: chosen by what all engines can do, a cluster store in Consul or in etcd, or
-the engines' own swarm."""
+AUTO, CONSUL, ETCD, SWARM, ROUTED = "auto", "consul", "etcd", "swarm", "routed"
+"""The backends of the overlay: chosen by what all engines can do, a cluster store in Consul or in etcd,
+the engines' own swarm, or routes between a bridge on each host."""
 TITLES = {CONSUL: "Consul", ETCD: "etcd"}
 """The kinds of store as people write them, best first."""
 IMAGES = {CONSUL: "hashicorp/consul:1.15.4", ETCD: "quay.io/coreos/etcd:v3.4.23"}
@@ -218,6 +223,20 @@ class Swarm:
     port: int = 4789
     pool: IPv4Network | None = None
     autolock: bool | None = None
+
+
+MODES = ("vxlan", "direct")
+
+
+@frozen
+class Routed:
+    """``mode`` is one of `MODES`, ``port`` VXLAN's, and ``slice`` the prefix length of a host's slice. What
+    is None stays as the hosts have it, or is chosen. The agents know each other by the ``key``."""
+
+    mode: str | None = None
+    port: int | None = None
+    slice: int | None = None
+    key: Secret | None = None
 
 
 @frozen
@@ -319,6 +338,7 @@ class Fleet:
     monitor: Monitor | None = None
     install_docker: bool = False
     open_firewall: bool | None = None
+    routed: Routed = field(default_factory=Routed)
 
     @property
     def in_swarm(self) -> bool:

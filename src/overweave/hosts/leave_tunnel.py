@@ -50,6 +50,8 @@ def make_plan(session: Session, facts: FleetFacts, batch: Batch) -> Plan:
     """What happens when no host is `known_inside` any more. Raises `Refused` for all that prevents it."""
     if not facts.fleet.tunnel:
         return remove(facts, facts.fleet.names)
+    if why := backend_of(facts.fleet).removal.stays_in_tunnel:
+        raise Refused(why, hint="`fab destroy-overlay`, then deploy it without --encrypt")
     refuse(refusals(under_way(facts)))
     refuse_part(facts)
     if not any(host.rejoining for host in facts.hosts.values()):

@@ -9,7 +9,7 @@ from typing import Any
 
 from overweave.core import model
 from overweave.core.errors import InventoryError
-from overweave.core.model import CONSUL, ENCRYPTED, ETCD, IMAGES, MTU_OPTION, PORTS, SERVICE, SWARM
+from overweave.core.model import CONSUL, ENCRYPTED, ETCD, IMAGES, MTU_OPTION, PORTS, ROUTED, SERVICE, SWARM
 from overweave.core.store_versions import of_tag, unfit
 
 from .check import build_check
@@ -47,6 +47,7 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
         images=replace(images, probe=wanted.images.probe or unnamed),
         backend=wanted.backend,
         swarm=model.Swarm(**dict(wanted.swarm)),
+        routed=model.Routed(**dict(wanted.routed)),
         tunnel=model.Tunnel(wanted.underlay.port, wanted.underlay.subnet) if wanted.underlay else None,
         check=replace(build_check(wanted.check, tuple(wanted.hosts)), decided=True),
         monitor=build_monitor(wanted.monitor) if wanted.monitor else None,
@@ -141,6 +142,12 @@ def _refuse_other_backends(hosts: Sequence[model.Host], wanted: GivenInventory) 
         marked = [f"hosts.{host.name}.store" for host in hosts if host.store]
         if misplaced := marked or ["store"] * bool(wanted.store.model_fields_set):
             raise InventoryError(misplaced[0], "a swarm has no store", hint="remove it, or `backend: swarm`")
+    if wanted.backend == ROUTED:
+        marked = [f"hosts.{h.name}.{key}" for h in hosts for key in ("store", "manager") if getattr(h, key)]
+        if misplaced := marked or [
+            key for key in ("store", "swarm") if getattr(wanted, key).model_fields_set
+        ]:
+            raise InventoryError(misplaced[0], "is not for a routed network", hint="remove it")
     kind = wanted.store.kind
     if kind and wanted.backend in IMAGES and wanted.backend != kind:
         raise InventoryError("store.kind", f"is {kind}, and `backend` is {wanted.backend}", hint="remove one")

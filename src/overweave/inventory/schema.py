@@ -192,6 +192,7 @@ class GivenOverlay(Model):
     subnet: Net = Network.subnet
     mtu: Mtu | None = None
     options: dict[str, Text] = {}
+    ipv6: Flag | None = None
 
 
 class GivenSchedule(Model):
@@ -217,6 +218,12 @@ class GivenSwarm(Model):
     port: Annotated[Number, Field(ge=1024, le=49151)] = Swarm.port
     pool: Net | None = None
     autolock: Flag | None = None
+
+
+class GivenRouted(Model):
+    mode: Annotated[Literal["vxlan", "direct"], Choice] | None = None
+    port: Annotated[Number, Field(ge=1024, le=49151)] | None = None
+    slice: Annotated[Number, Field(ge=16, le=28)] | None = None
 
 
 class GivenTunnel(Model):
@@ -247,6 +254,7 @@ class GivenInventory(Model):
     network: GivenOverlay = GivenOverlay()
     store: GivenStore = GivenStore()
     swarm: GivenSwarm = GivenSwarm()
+    routed: GivenRouted = GivenRouted()
     images: GivenImages = GivenImages()
     networks: dict[Name, GivenNetwork] | None = None
     underlay: Annotated[GivenTunnel, _Underlay] | None = None

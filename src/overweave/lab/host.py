@@ -146,6 +146,9 @@ class LabHost:
             path.mkdir(parents=True)
         write_atomically(etc / "hostname", f"{self.name}\n")
         write_atomically(etc / "machine-id", f"{uuid.uuid4().hex}\n", 0o444)
+        if not any((layer / "etc/resolv.conf").is_symlink() for layer in layers):
+            # Nothing answers there. But without a name server, an engine asks nobody for names it lacks.
+            write_atomically(etc / "resolv.conf", "nameserver 127.0.0.1\n")
         write_atomically(etc / "ssh/lab_authorized_keys", authorized_key)
         if self.spec.count > CROWDED_ABOVE:
             (etc / "systemd/system.conf.d").mkdir(parents=True)

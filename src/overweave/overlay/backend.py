@@ -18,6 +18,7 @@ from overweave.core.frozen import frozen
 from overweave.core.model import AUTO, VXLAN_PORT, Batch, Fleet
 from overweave.core.protocols import Progress
 from overweave.core.store_protocols import KeyValue
+from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan
@@ -98,6 +99,9 @@ class Backend(ABC):
     """What messages call its control plane."""
     scope: str
     """The scope that engines show for its networks."""
+    overlay_driver = True
+    """Its network is one of Docker's overlay driver: engines gossip, containers leave by docker_gwbridge, and
+    they have no IPv6."""
     attachable = False
     """Containers join its networks only if these are created as attachable."""
     unique_names = False
@@ -129,7 +133,7 @@ class Backend(ABC):
     # Facts
 
     def assign_roles(self, fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
-        """The fleet with the hosts marked that run the control plane."""
+        """The fleet with the hosts marked that run the control plane, and the settings that they keep."""
         return fleet
 
     def roles_after(self, fleet: Fleet, plan: Plan) -> Fleet:
@@ -153,6 +157,12 @@ class Backend(ABC):
     def creates_networks(self, host: HostFacts) -> bool:
         """Whether a host's engine can create and remove networks that span the hosts."""
         return self.is_member(host)
+
+    def network_differences(self, facts: FleetFacts, existing: NetworkFact) -> list[str]:
+        """How a network differs from the wanted one, in words; empty if it doesn't."""
+        from .network import overlay_differences
+
+        return overlay_differences(facts, existing)
 
     def images(self, fleet: Fleet) -> tuple[str, ...]:
         """The images that its deployments bring to hosts, besides the probe's."""

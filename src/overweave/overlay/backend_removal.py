@@ -37,6 +37,8 @@ class Dead(Protocol):
 class Removal(ABC):
     readdress_cost = "Its engine restarts for that"
     """What it costs a host to get another address."""
+    stays_in_tunnel = ""
+    """Why the overlay can't leave the encrypted tunnel, if it can't."""
 
     @abstractmethod
     def plan_leave(

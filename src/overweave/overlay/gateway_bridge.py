@@ -37,6 +37,7 @@ from overweave.remote.steps import (
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 from .addresses import addresses
+from .backend import backend_of
 from .free_subnets import Spans, common, free_bridge_subnet
 
 POOLS = (
@@ -76,6 +77,8 @@ def spec(subnet: IPv4Network, mtu: int = 0) -> dict[str, Any]:
 
 def hosts_that_need_bridge(facts: FleetFacts) -> dict[str, str]:
     """Hosts whose engines must not create the bridge themselves, each with the reason."""
+    if not backend_of(facts.fleet).overlay_driver:
+        return {}
     small = [name for name in facts.fleet.names if facts.hosts[name].running] if _mtu(facts) else []
     reasons = dict.fromkeys(small, "its packets have to fit into the tunnel") | risks(facts)
     return {name: why for name, why in reasons.items() if not facts.hosts[name].network(GATEWAY_BRIDGE)}

@@ -95,6 +95,8 @@ def forget_deployment(fleet: Fleet, host: HostFacts) -> list[Step]:
     # The images of a stopped engine can't be removed yet, and must not be forgotten.
     if host.before is None or (isinstance(host.engine, Engine) and not host.engine.running):
         return []
+    if host.routed.there and not host.routed.is_of(fleet.network.name):
+        return []
     brought = (*backend_of(fleet).images(fleet), probe_image(fleet, host), OWN_IMAGE)
     record = RemoveFile(host.name, "the host is as it was", RECORD_PATH, with_folder=True)
     rejoin = [RemoveFile(host.name, "it does not join again", REJOIN)] if host.rejoining else []

@@ -31,10 +31,10 @@ class Layer(StrEnum):
 CHECKS = {
     Layer.HOST: "host identity images kernel monitor move ports resources",
     Layer.ENGINE: "boot configuration engine engines journal",
-    Layer.ROUTE: "addresses covered route pairs.path",
+    Layer.ROUTE: "addresses covered route pairs.path routed.path",
     Layer.FIREWALL: "firewall pairs tunnel.firewall",
     Layer.TUNNEL: "tunnel",
-    Layer.CONTROL: "endpoints gossip nodes store swarm engines.store addresses.free addresses.use",
+    Layer.CONTROL: "endpoints gossip nodes routed store swarm engines.store addresses.free addresses.use",
     Layer.DATA: "containers network rows vxlan pairs.loss pairs.mtu pairs.round-trip",
     Layer.NAMES: "endpoints.names endpoints.aliases",
 }
@@ -53,6 +53,7 @@ BREAKS = {
     "tunnel.routes": Outage.PATH | OVERLAY,
     "tunnel.mtu": Outage.SIZE,
     "pairs.path": OVERLAY,
+    "routed.agent": Outage.CONTROL,
     "swarm.locked": Outage.MEMBER,
     "swarm.node": Outage.MEMBER,
 }

@@ -11,6 +11,7 @@ from overweave.core.model import (
     ESP_EXPANSION,
     ESP_UNIT,
     MTU_OPTION,
+    OVERHEAD_LABEL,
     OWN_LABELS,
     PROBE_LABEL,
     VNIS_OPTION,
@@ -23,6 +24,7 @@ from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine, NetworkFact, Pool
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.parsing import number
 from overweave.remote.steps import RemoveContainer, RemoveNetwork
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
@@ -117,7 +119,7 @@ def payload_mtu(fleet: Fleet, mtu: int) -> int:
 def existing_overlay(facts: FleetFacts, name: str = "") -> NetworkFact | None:
     """The fleet's overlay network, or the one with this name, as the first engine that has it lists it."""
     networks = (host.network(name or facts.fleet.network.name) for host in facts.hosts.values())
-    return next((network for network in networks if network and network.driver == "overlay"), None)
+    return next((network for network in networks if network and network.spans_hosts), None)
 
 
 def kept_overlay(facts: FleetFacts) -> NetworkFact | None:
@@ -129,6 +131,8 @@ def kept_overlay(facts: FleetFacts) -> NetworkFact | None:
 def container_mtu(network: NetworkFact) -> int:
     """Bytes that a container on a network can send in one packet, as the network was created, whatever the
     underlay's MTU is now."""
+    if network.routed:
+        return int(network.options.get(MTU_OPTION, 1500))
     size = underlay_mtu(network) - VXLAN_OVERHEAD
     if ENCRYPTED not in network.options:
         return size
@@ -138,11 +142,16 @@ def container_mtu(network: NetworkFact) -> int:
 def underlay_mtu(network: NetworkFact, vteps: Iterable[str] = ()) -> int:
     """The MTU that a network needs between the hosts at ``vteps``, whatever their MTU is now. Without
     ``vteps``: over IPv4, which is the network's MTU option."""
-    return int(network.options.get(MTU_OPTION, 1500)) + unreserved(vteps)
+    overhead = number(network.labels.get(OVERHEAD_LABEL, "")) if network.routed else 0
+    return int(network.options.get(MTU_OPTION, 1500)) + (overhead or 0) + unreserved(vteps)
 
 
 def network_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
-    """How a network differs from the wanted one, in words; empty if it doesn't."""
+    return backend_of(facts.fleet).network_differences(facts, network)
+
+
+def overlay_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
+    """`Backend.network_differences` for Docker's overlay driver."""
     fleet = facts.fleet
     scope = backend_of(fleet).scope
     if network.driver != "overlay" or network.scope != scope:

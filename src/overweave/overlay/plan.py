@@ -24,6 +24,7 @@ from overweave.remote.steps import (
     WriteSecret,
 )
 from overweave.remote.steps.monitor import RunMonitor, StartMonitor
+from overweave.remote.steps.routed import RunRouted
 
 from . import gateway_bridge, monitor, mtu_probing, python
 from .backend import backend_of
@@ -93,7 +94,7 @@ def findings_about(problems: Iterable[Finding], about: Collection[str]) -> list[
 
 def refusals_about(plan: Plan, about: Collection[str]) -> list[Refused]:
     """A refusal for each step that would change another host. Only this may change there: the units for its
-    boots, the settings of a tunnel, its monitor, and probes that a proof has left."""
+    boots, the settings of a tunnel or a routed network, its monitor, and probes that a proof has left."""
     return [
         Refused(f"another host would be changed: {step} ({step.why})", host=step.host, hint=HINT)
         for step in plan.steps
@@ -109,7 +110,7 @@ def _is_harmless(step: Step) -> bool:
             return bool(step.previous)
         case ClosePorts() | StartMonitor():
             return True
-        case RunMonitor():
+        case RunMonitor() | RunRouted():
             return step.there
         case WriteSecret():
             return step.path == MONITOR_KEY

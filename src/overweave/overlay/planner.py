@@ -12,7 +12,16 @@ from overweave.remote.facts.before import Before
 from overweave.remote.facts.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.steps import CreateNetwork, RecordBefore, RemoveNetwork, Stage, Step
+from overweave.remote.steps import (
+    CreateNetwork,
+    Plan,
+    RecordBefore,
+    RemoveNetwork,
+    RestartEngine,
+    Stage,
+    Step,
+    make_plan,
+)
 
 from . import anchor
 from .addresses import Advertise, addresses
@@ -78,6 +87,12 @@ def record_first_state(host: HostFacts) -> list[Step]:
     networks = frozenset(network.name for network in host.networks)
     before = Before(networks, host.engine.images, host.drop_in_folder, host.member.there)
     return [RecordBefore(host.name, "first deployment on this host", before)]
+
+
+def start_engines(facts: FleetFacts) -> Plan:
+    """Start the engines that are down. The other phases are planned when all run."""
+    down = [name for name, engine in facts.engines.items() if not engine.running]
+    return make_plan(Stage("engines", tuple(RestartEngine(name, "the engine is down", ()) for name in down)))
 
 
 def remove_old_network(planner: Planner) -> Iterator[Stage]:

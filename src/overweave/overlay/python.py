@@ -11,6 +11,7 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.python import FAILED
 from overweave.remote.steps import Plan, RemoveFile, RemoveUnit, Stage, Step, make_plan
 from overweave.remote.steps.packages import InstallPython, RemovePython
+from overweave.remote.steps.routed import RemoveRouted
 
 from .images import provide_busybox, remove_images
 
@@ -42,9 +43,11 @@ def _staying_without(facts: FleetFacts) -> list[str]:
 
 
 def left_by(facts: FleetFacts, names: Collection[str], removal: Plan) -> list[str]:
-    """The hosts that have no boot unit after a ``removal``: no overlay of ours stays there."""
+    """The hosts that have no boot unit and no slice after a ``removal``: nothing of ours stays there."""
     leaving = {s.host for s in removal.steps if isinstance(s, RemoveUnit) and s.unit == boot_unit.UNIT}
-    return [name for name in names if name in leaving or not facts.hosts[name].boot.files]
+    unrouted = {step.host for step in removal.steps if isinstance(step, RemoveRouted)}
+    left = (name for name in names if name in leaving or not facts.hosts[name].boot.files)
+    return [name for name in left if name in unrouted or not facts.hosts[name].routed.there]
 
 
 def install(facts: FleetFacts, names: Collection[str]) -> Plan:

@@ -127,7 +127,11 @@ def _describe_networks(facts: FleetFacts, status: Status) -> Iterator[str]:
     listed: dict[tuple[str, str], list[str]] = {}
     for name in facts.fleet.names:
         for network in facts.hosts[name].networks:
-            if network.driver == "overlay":
+            if network.routed:
+                listed.setdefault((network.name, f"{network.name} {network.routed} (routed)"), []).append(
+                    name
+                )
+            elif network.driver == "overlay":
                 line = f"{network.name} {', '.join(network.subnets)} ({network.scope}, id {network.id[:12]})"
                 listed.setdefault((network.name, line), []).append(name)
     for (network_name, line), on in listed.items():
@@ -147,6 +151,7 @@ def _is_deployed(facts: FleetFacts) -> bool:
         or host.member.there
         or (isinstance(host.unit, Unit) and host.unit.will_use_store)
         or host.tunnel.settings
+        or host.routed.there
         for host in facts.hosts.values()
     )
 

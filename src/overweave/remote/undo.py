@@ -8,7 +8,7 @@ the program that held the host's lock for it, the next run, or systemd at the ne
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from overweave.core.command import Change, change_script
@@ -104,6 +104,7 @@ def network_words(spec: Mapping[str, Any]) -> list[str]:
     for flag, values in (("--opt", spec["Options"]), ("--label", spec.get("Labels") or {})):
         for key, value in values.items():
             words += [flag, f"{key}={value}"]
+    words += ["--ipv6"] if any(":" in pool["Subnet"] for pool in spec["IPAM"]["Config"]) else []
     flags = {"--attachable": "Attachable", "--internal": "Internal"}
     return [*words, *(flag for flag, key in flags.items() if spec.get(key)), spec["Name"]]
 
@@ -113,6 +114,23 @@ def container_aside(name: str, then: str = "") -> tuple[Change, UndoRecord]:
     aside = name + ASIDE
     remove = if_exists("container", aside, f"docker rm -fv {shlex.quote(aside)}")
     return change_script(_SET_ASIDE, name, aside), UndoRecord("settle", remove + then)
+
+
+def files_aside(paths: Sequence[str]) -> tuple[Change, UndoRecord]:
+    """The command that keeps a copy of a unit's files, and the undo record that removes the copies."""
+    copy = f'for file; do [ ! -e "$file" ] || cp -p "$file" "$file{ASIDE}" || exit; done\n'
+    remove = UndoRecord("settle", f"rm -f {shlex.join(path + ASIDE for path in paths)}\n")
+    return change_script(copy, *paths), remove
+
+
+def files_back(paths: Sequence[str]) -> str:
+    return f"""\
+for file in {shlex.join(paths)}; do
+  rm -f "$file.new"
+  [ ! -e "$file{ASIDE}" ] || mv "$file{ASIDE}" "$file" || exit
+done
+systemctl daemon-reload
+"""
 
 
 def bring_back(name: str) -> str:

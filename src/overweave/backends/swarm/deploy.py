@@ -25,6 +25,7 @@ from overweave.overlay.planner import (
     record_first_state,
     remove_old_network,
     run_anchors,
+    start_engines,
 )
 from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
@@ -37,10 +38,8 @@ from overweave.remote.steps import (
     Plan,
     RemoveNode,
     ResizeIngress,
-    RestartEngine,
     Stage,
     Step,
-    make_plan,
 )
 from overweave.remote.steps.swarm_network import AwaitGossip, EndReservation, ReserveAddresses, SpreadNames
 
@@ -325,12 +324,6 @@ PHASES = (
 
 def deployment(facts: FleetFacts) -> Plan:
     return start_engines(facts) or make_plan_of(PHASES, SwarmPlanner(facts))
-
-
-def start_engines(facts: FleetFacts) -> Plan:
-    """Start the engines that are down. The other phases are planned when all run."""
-    down = [name for name, engine in facts.engines.items() if not engine.running]
-    return make_plan(Stage("engines", tuple(RestartEngine(name, "the engine is down", ()) for name in down)))
 
 
 def managed(fleet: Fleet, plan: Plan) -> Fleet:

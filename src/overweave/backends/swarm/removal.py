@@ -12,6 +12,7 @@ from overweave.core.waiting import holds_within
 from overweave.overlay import occupied
 from overweave.overlay.backend_removal import Dead, Removal
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.planner import start_engines
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
@@ -22,7 +23,6 @@ from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
 from overweave.remote.steps import ChangeRole, Plan, RemoveNode
 
 from . import leave, lost_quorum, replace_address, staying, teardown
-from .deploy import start_engines
 from .managers import locked_managers, promoted, with_managers
 from .nodes import foreign_nodes
 from .staying import joined_by_deployment

@@ -15,7 +15,7 @@ from overweave.backends.choice import Abilities
 from overweave.cli.options import LOUDNESS, Loudness
 from overweave.core.findings import Finding, Preflight, Severity
 from overweave.core.grouping import grouped
-from overweave.core.model import CONSUL, ETCD, SWARM
+from overweave.core.model import CONSUL, ETCD, ROUTED, SWARM
 from overweave.core.printable import one_line
 from overweave.core.wording import counted
 from overweave.overlay.doctor.fault import Checkup
@@ -214,14 +214,14 @@ def _totals(hosts: Sequence[str], findings: Sequence[Finding], seconds: float) -
 def backends(result: Abilities) -> RenderableType:
     """One row per host, one column per backend, and what a deployment would choose."""
     advised = ["advisories"] if any(host.advisories for host in result.hosts) else []
-    table = plain_table("host", "engine", CONSUL, ETCD, SWARM, "uses", *advised)
+    table = plain_table("host", "engine", CONSUL, ETCD, SWARM, ROUTED, "uses", *advised)
     shown, left = worst_first(result.hosts, lambda h: (-len(h.cannot), -len(h.advisories)))
     for host in shown:
         can = [
             Text(f"no: {one_line(host.cannot[name], 80)}", style="red")
             if name in host.cannot
             else Text("yes", style="green")
-            for name in (CONSUL, ETCD, SWARM)
+            for name in (CONSUL, ETCD, SWARM, ROUTED)
         ]
         known = [Text(", ".join(host.advisories) or "-", style="yellow")] if advised else []
         table.add_row(Text(host.host, "bold"), one_line(host.engine, 40), *can, host.uses or "-", *known)

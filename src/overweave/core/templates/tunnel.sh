@@ -2,6 +2,7 @@
 # Beside this script: private.key, which never leaves the host, interface.conf and peers.conf.
 #   meet           takes a new peers.conf from standard input, and calls nobody yet
 #   call SECONDS   calls the peers that this host has to call, and prints the keys of those that don't answer
+#   load           gives WireGuard the peers again
 #   watch          looks up the names of peers again that are silent: WireGuard does that only once
 # wg gets pipes and no files, not even by `<` or `>`: its AppArmor profile allows only those in /etc/wireguard.
 set -e
@@ -11,6 +12,10 @@ name=overweave0 keeps=''
 cd "$(dirname "$0")"
 . ./interface.conf
 
+peers() { # With a routed network, each peer also gets the slices that are reached through it.
+  slices=/var/lib/overweave/routed/tunnel.sed
+  if [ -s $slices ]; then sed -f $slices peers.conf; else cat peers.conf; fi
+}
 load() { # [PATTERN of lines to leave out]
   # Without `wg syncconf`, by which wireguard-go opens its socket anew, and loses packets.
   [ -e peers.conf ] || : > peers.conf
@@ -18,8 +23,8 @@ load() { # [PATTERN of lines to leave out]
     grep -qxF "PublicKey = $key" peers.conf || wg set "$name" peer "$key" remove
   done
   # A name that can't be looked up yet must not keep all others out: `watch` tries it again.
-  sed "/^${1:-#}/d" peers.conf | wg addconf "$name" /dev/stdin ||
-    sed "/^${1:-#}/d; /^Endpoint = .*[A-Za-z]/d" peers.conf | wg addconf "$name" /dev/stdin
+  peers | sed "/^${1:-#}/d" | wg addconf "$name" /dev/stdin ||
+    peers | sed "/^${1:-#}/d; /^Endpoint = .*[A-Za-z]/d" | wg addconf "$name" /dev/stdin
 }
 route() {
   sh ./routes.sh up
@@ -103,6 +108,7 @@ call)
   while left=$(silent) && [ "$left" ] && [ "$(now)" -lt "$end" ]; do sleep 0.05; done
   echo "$left"
   ;;
+load) load ;;
 watch)
   while sleep 60; do
     while read -r word is value; do

@@ -15,6 +15,7 @@ from overweave.overlay.session import Session
 from overweave.overlay.syn_verdicts import some
 from overweave.remote.facts.attachments import Attachment, inspect_aliases, list_attachments
 from overweave.remote.facts.containers import inspect, listing
+from overweave.remote.facts.engine import parse_network
 from overweave.remote.facts.swarm.contents import gather_contents
 
 WOULD_START = query_script(
@@ -80,12 +81,19 @@ def find(session: Session, target: Target) -> list[Backend]:
     )
     backends = [Backend(host, one.container, network, one.address, _project(one)) for host, one in found]
     backends.sort(key=lambda backend: backend.word)
-    if len(named) > 1 or len({(one.network, _project(one)) for _, one in found}) > 1:
+    if len(named) > 1 or len({_project(one) for _, one in found}) > 1 or _are_apart(session, found):
         raise UsageError(
             f"'{target.word}' is ambiguous: {some([backend.word for backend in backends])}",
             hint=f"say which one you mean, as in {backends[0].word}:{target.port}",
         )
     return backends
+
+
+def _are_apart(session: Session, found: Sequence[tuple[str, Attachment]]) -> bool:
+    """Whether they are on different networks of one name. Each slice of a routed one has its own id."""
+    hosts = {one.network: host for host, one in found}
+    networks = (parse_network(session.hosts[host].engine.network(id_)) for id_, host in hosts.items())
+    return len(hosts) > 1 and len({network.routed or network.id for network in networks}) > 1
 
 
 def find_first(session: Session, target: Target) -> tuple[Target, list[Backend]]:

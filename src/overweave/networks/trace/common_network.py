@@ -11,7 +11,7 @@ from overweave.remote.facts.containers import ContainerFact, Endpoint
 from .model import Stopped
 
 HOST_MODE, NONE_MODE = "host", "none"
-FOLLOWED = ("overlay", "bridge")
+FOLLOWED = ("overlay", "routed", "bridge")
 """Drivers of the networks that a trace can follow."""
 
 
@@ -61,7 +61,7 @@ def networks_of_both(source: ContainerFact, target: ContainerFact) -> tuple[tupl
 def unknown_driver(source: ContainerFact, target: ContainerFact, network: str, driver: str) -> Stopped:
     return Stopped(
         f"{network} has the driver {one_line(driver, 60)}, which a trace can't follow",
-        f"a trace follows networks with the drivers {' and '.join(FOLLOWED)}",
+        "a trace follows networks with the drivers overlay and bridge",
         networks_of_both(source, target),
     )
 

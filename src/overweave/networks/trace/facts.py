@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import field, replace
 
+from overweave.agent.routed_config import Config
 from overweave.core.command import query, query_file, query_script
 from overweave.core.frozen import frozen
 from overweave.core.model import VXLAN_PORT
@@ -20,6 +21,7 @@ from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.namespaces import HOST, Link, Namespace
 from overweave.remote.facts.parsing import ip, ipv4, reading_answer
 from overweave.remote.facts.question import Question, ask_all
+from overweave.remote.facts.routed import SETTINGS, config_of
 from overweave.remote.facts.swarm import certificate
 from overweave.remote.facts.tunnel import TunnelFacts
 
@@ -52,6 +54,8 @@ class Side:
     tunnel: TunnelFacts = field(default_factory=TunnelFacts)
     below: Mapping[str, RouteTo] = field(default_factory=dict)
     uses_store: bool = False
+    routed: Config | None = None
+    """Its settings, if the network is a routed one."""
 
     @property
     def links(self) -> Sequence[Link]:
@@ -66,6 +70,8 @@ class Side:
     @property
     def port(self) -> int:
         """UDP, of the overlay's vxlan device."""
+        if self.routed:
+            return self.routed.port
         return next((v.port for v in (self.overlay.vxlans() if self.overlay else ()) if v.port), VXLAN_PORT)
 
 
@@ -89,13 +95,19 @@ def gather_ends(reader: Reader, ends: Sequence[ContainerFact], network_id: str) 
     overlay = namespaces.pattern(network_id) if re.fullmatch(r"[0-9a-z]{10,64}", network_id) else ""
     paths = {end.id: end.sandbox for end in ends if end.running}
     question = namespaces.ask("", *paths.values(), *([overlay] if overlay else []))
-    answer, flag, file, *kept = reader.ask(question.query, *_ENGINE, *certificate.question.queries)
+    answer, routing, flag, file, *kept = reader.ask(
+        question.query, SETTINGS, *_ENGINE, *certificate.question.queries
+    )
     spaces = namespaces.parse_namespaces(answer, question.mark)
     own = spaces.get(HOST)
     settings = parse_daemon_json(file).settings
     flag_or_setting = flag.stdout.strip() or str(settings.get("cluster-advertise") or "")
     node = certificate.question.parse(kept)
-    if flag_or_setting:
+    config, endpoint = config_of(routing.stdout), ends[0].endpoint(network_id)
+    routed = config if config and endpoint and endpoint.network == config.network else None
+    if routed:
+        vtep = routed.own.address
+    elif flag_or_setting:
         vtep = parse_advertised(flag_or_setting, own)
     else:
         vtep = (node.data_path if node else "") or containers.swarm_address(reader.engine, name)
@@ -106,6 +118,7 @@ def gather_ends(reader: Reader, ends: Sequence[ContainerFact], network_id: str) 
         sandboxes={id: spaces[path] for id, path in paths.items() if path in spaces},
         vtep=vtep or ip(reader.reached_at),
         uses_store=bool(flag_or_setting),
+        routed=routed,
     )
 
 

@@ -25,7 +25,11 @@ ENTRIES = (Kind.NEIGHBOUR, Kind.FORWARDING)
 def with_cause(session: Session, trace: Trace) -> Trace:
     """The trace with the fault that doctor and the proof name for its two hosts, if there is one."""
     hosts = tuple(dict.fromkeys(hop.space.host for path in trace.ways for hop in path.hops))
-    if trace.driver != "overlay" or len(hosts) < 2 or all(path.arrives for path in trace.ways):
+    if (
+        trace.driver not in ("overlay", "routed")
+        or len(hosts) < 2
+        or all(path.arrives for path in trace.ways)
+    ):
         return trace
     # A copy: a host that is left out from here on has still taken part in the trace.
     session = replace(session)

@@ -20,6 +20,7 @@ class Kind(StrEnum):
     INTERFACE = "interface"
     VETH = "veth"
     BRIDGE = "bridge"
+    ROUTE = "route"
     VXLAN = "vxlan"
     NEIGHBOUR = "neighbour row"
     FORWARDING = "forwarding row"

@@ -17,6 +17,7 @@ from .find_container import Alias, by_service, choose, find_alias, matches
 from .follow import follow
 from .model import Stopped, Trace
 from .port import Port, check_port
+from .routed import as_one_network
 
 
 def trace(
@@ -54,6 +55,7 @@ def trace(
             f"{source} and {target} are the same container", hint="name two different containers"
         )
     empty = Trace(f"{first.name} on {first.host}", f"{second.name} on {second.host}", alias=alias)
+    second = as_one_network(session, first, second)
     shared = common(first, second, alias.backends[0].network if alias else network)
     if isinstance(shared, Stopped):
         return replace(empty, stopped=shared)

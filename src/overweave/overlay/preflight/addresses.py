@@ -114,7 +114,12 @@ def _overlaps(fleet: Fleet, host: HostFacts) -> Iterator[Finding]:
     # takes all traffic in two halves.
     routed = {route.destination for route in host.interfaces.routes}
     by_policy = (route for route in host.policy_routes if route.destination not in routed)
+    is_own = host.routed.is_of(fleet.network.name) or bool(
+        (own := host.network(fleet.network.name)) and own.routed
+    )
     for route in (*host.interfaces.routes, *by_policy):
+        if route.routed and is_own:
+            continue
         if route.destination.prefixlen > 1 and route.destination.overlaps(wanted):
             wide = route.gateway and route.destination.prefixlen < wanted.prefixlen
             # A rule may keep the containers' packets from another table anyway.

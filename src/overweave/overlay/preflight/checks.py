@@ -38,6 +38,7 @@ Check = Callable[[FleetFacts], Iterable[Finding]]
 CHECKS: tuple[Check, ...] = (
     migration.under_way,
     dead_engine.findings,
+    network.backend,
     addresses.advertised,
     tunnel.tools,
     tunnel.clones,

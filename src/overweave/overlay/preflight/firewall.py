@@ -26,7 +26,7 @@ from overweave.remote.firewall.rules import Address, Packet, RuleAction, Tool
 from .engine import writes_no_rules
 from .firewall_relay import Samples, relays
 from .firewall_tunnel import tunnel_port as tunnel_port
-from .needed_ports import GOSSIP, needs_by_host, peer_need, vxlan_udp_port
+from .needed_ports import GOSSIP, needs, needs_by_host, peer_need, vxlan_udp_port
 
 MANY = 10
 """The most findings about rules for one host, which may drop everything in a thousand ways."""
@@ -113,7 +113,7 @@ def _planes_of_overlay(facts: FleetFacts) -> list[_Plane]:
     data = (addresses(facts)[0], backend.routers(facts))
     control = (backend.control_addresses(facts), backend.routers(facts, control=True))
     frames = vxlan_udp_port(facts)
-    vital = {name: [n.port for n in needs if n.vital] for name, needs in needs_by_host(facts).items()}
+    vital = {name: [n.port for n in its if n.vital] for name, its in needs_by_host(facts).items()}
     if data == control:
         return [_Plane(*data, {name: [frames, *ports] for name, ports in vital.items()})]
     return [_Plane(*data, {name: [frames] for name in vital}), _Plane(*control, vital)]
@@ -165,7 +165,7 @@ def _as_finding(facts: FleetFacts, verdict: _Verdict) -> Finding:
         Severity.ERROR if verdict.certain else Severity.NOTE,
         f"{describe_rule(verdict.dropped)} {'drops' if verdict.certain else 'may drop'} {ports} "
         f"{'to' if verdict.outgoing else 'from'} {', '.join(peers)}",
-        need.matters if need and not of_overlay else _matters(of_overlay, frames),
+        need.matters if need and not of_overlay else _matters(facts, of_overlay, frames),
         remedy(verdict.dropped, list(verdict.packets), own=verdict.own, firewall=firewall),
         verdict.host,
         others=peers,
@@ -203,10 +203,12 @@ def _needed(
             yield Packet(port.protocol, *ends, port.number, interface, outgoing), other
 
 
-def _matters(packets: Iterable[Packet], frames: Port) -> str:
+def _matters(facts: FleetFacts, packets: Iterable[Packet], frames: Port) -> str:
     ports = {_port_of(p) for p in packets}
     if frames in ports:
         return "names would resolve and nothing would answer (moby/moby#29979, moby/moby#33416)"
+    if not backend_of(facts.fleet).overlay_driver:
+        return next((need.matters for need in needs(facts) if need.port in ports), "")
     if not ports.isdisjoint(need.port for need in GOSSIP):
         return "engines would not know of each other's containers (moby/swarmkit#1434)"
     return "engines would not register in the store (moby/swarmkit#1434)"

@@ -54,7 +54,8 @@ def vxlan_udp_port(facts: FleetFacts) -> Port:
 
 def needs(facts: FleetFacts) -> tuple[Need, ...]:
     """All ports that this overlay needs, except for the one of VXLAN."""
-    return (*GOSSIP, *backend_of(facts.fleet).checks.ports(facts))
+    backend = backend_of(facts.fleet)
+    return (*(GOSSIP if backend.overlay_driver else ()), *backend.checks.ports(facts))
 
 
 def peer_need(facts: FleetFacts) -> Need | None:

@@ -6,9 +6,27 @@ from collections.abc import Iterator, Sequence
 
 from overweave.core.findings import Finding, error
 from overweave.overlay.addresses import addresses
+from overweave.overlay.backend import backend_of
 from overweave.overlay.network import network_differences
 from overweave.overlay.occupied import refusals
 from overweave.remote.facts.fleet import FleetFacts
+
+
+def backend(facts: FleetFacts) -> Iterator[Finding]:
+    """What only a routed network has, and a routed network that another backend would take over."""
+    fleet = facts.fleet
+    if not backend_of(fleet).overlay_driver:
+        return
+    fix = "deploy a network with `--backend routed`, which has that"
+    if fleet.network.ipv6:
+        yield error("network.ipv6", "Docker's overlay driver carries no IPv6 (moby#24379)", fix=fix)
+    if fleet.routed.mode == "direct":
+        yield error("network.mode", "Docker's overlay driver has no direct routes", fix=fix)
+    for name in (name for name in fleet.names if facts.hosts[name].routed.is_of(fleet.network.name)):
+        seen = f"network {fleet.network.name} is a routed one"
+        yield error(
+            "network.attributes", seen, fix="leave the backend out, or choose another --network", host=name
+        )
 
 
 def attributes(facts: FleetFacts) -> Iterator[Finding]:

@@ -19,7 +19,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from . import foreign_vxlan
 from .directions import Direction, Group, arrows, groups, some_names
 from .firewall import explained
-from .needed_ports import ENGINE, GOSSIP_ISSUES, needs, peer_need, vxlan_udp_port
+from .needed_ports import ENGINE, GOSSIP, GOSSIP_ISSUES, needs, peer_need, vxlan_udp_port
 
 
 def measured(facts: FleetFacts) -> Iterator[Finding]:
@@ -156,7 +156,8 @@ def _no_path(facts: FleetFacts, pairs: PairFacts, group: Group, frames: Port) ->
     reach = f"see that the VPN of {vpn} is up on both hosts" if vpn else other_address
     bypass = _pings_bypass_tunnel(facts.fleet, group.directions[0])
     seen = f"nothing arrives, no VXLAN, no gossip{'' if bypass else ', no echo'}"
-    ports = f"{frames}, TCP and UDP 7946"
+    everywhere = [need for need in needs(facts) if need.everywhere]
+    ports = f"{frames}, {'TCP and UDP 7946' if GOSSIP[0] in everywhere else everywhere[0].port}"
     fix = f"do the other hosts reach {targets}? If not, {reach}. If so, let firewalls pass {ports}"
     own = addresses(facts)[0]
     if not vpn and any(

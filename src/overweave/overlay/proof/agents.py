@@ -38,7 +38,9 @@ _PEER, _MILLISECONDS, _ERRNO = r"[0-9]{1,6}", r"[0-9]{1,6}\.[0-9]{1,6}", r"E[A-Z
 SERIES = rf"[0-9]{{1,4}} [0-9]{{1,4}} (-|{_MILLISECONDS}) (-|{_ERRNO})"
 """An `agent.ping.Series`."""
 _RESULTS = {
-    "dns": re.compile(rf"[0-9.]{{7,15}}|rcode [0-9]{{1,2}}|no address|no answer|{_ERRNO}"),
+    "dns": re.compile(
+        rf"[0-9.]{{7,15}}|[0-9a-f]{{1,4}}:[0-9a-f:]{{1,34}}|rcode [0-9]{{1,2}}|no address|no answer|{_ERRNO}"
+    ),
     "icmp": re.compile(SERIES),
     "mtu": re.compile("[01]"),
     "connect": re.compile(f"{_MILLISECONDS}|{_ERRNO}"),
@@ -115,6 +117,7 @@ class ProbeEndpoint:
     address: str
     pid: int
     mac: str = ""
+    address6: str = ""
 
 
 @frozen

@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 import secrets
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
 
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
@@ -46,6 +48,8 @@ def prove(
     """
     started = clock.monotonic()
     hosts = tuple(writers)
+    if not place.has_vxlan:
+        choice = replace(choice, names=tuple(name for name in choice.names if name != "vxlan"))
     chosen = wanted_checks(hosts, choice)
     avoid = place.avoid if choice.isolation else {}
     on_anchors = not choice.fresh and place.anchors.keys() == writers.keys()
@@ -81,17 +85,21 @@ def prove(
                 cancel=cancel,
             )
         )
-        answers = agents.run_checks(
+        run_checks = partial(
+            agents.run_checks,
             writers,
-            endpoints,
-            chosen,
+            wanted=chosen,
             mtu=place.mtu,
             timeout=choice.timeout,
-            avoid=avoid,
             clock=clock,
             cancel=cancel,
         )
+        answers = run_checks(endpoints, avoid=avoid)
         wanted, verdicts = chosen, answers.verdicts
+        if place.routed and place.routed.subnet6 and chosen:
+            progress("", "proof: the same over IPv6")
+            of_ipv6 = {host: replace(at, address=at.address6) for host, at in endpoints.items()}
+            verdicts = _both_families(verdicts, run_checks(of_ipv6, avoid={}).verdicts)
         if answers.no_python and chosen:
             lacking = ", ".join(sorted(answers.no_python))
             progress("", f"no Python on {lacking}: checking these pairs with busybox")
@@ -111,7 +119,7 @@ def prove(
         place.network,
         hosts,
         tuple(_pair(ends, checks, verdicts.get(ends, {}), tunnels) for ends, checks in wanted.items()),
-        {host: tunnels.evidence(host) for host in hosts},
+        {host: tunnels.evidence(host) for host in hosts if place.has_vxlan},
         seconds=clock.monotonic() - started,
         checks=choice.overlay,
         between=ANCHORS if on_anchors else "containers made for this proof",
@@ -123,6 +131,19 @@ def prove(
     )
     context = Context(place.vteps, tunnels.fdb, tunnels.unknown, lost=answers.lost, down=tunnels.down)
     return Observed(matrix, context)
+
+
+def _both_families(
+    ipv4: Mapping[Directed, dict[str, Verdict]], ipv6: Mapping[Directed, dict[str, Verdict]]
+) -> dict[Directed, dict[str, Verdict]]:
+    """A check passes only if it does in both."""
+
+    def both(first: Verdict, second: Verdict | None) -> Verdict:
+        if not first.ok or (second and second.ok):
+            return first
+        return Verdict(False, f"IPv6: {second.detail if second else 'not measured'}")
+
+    return {pair: {c: both(v, ipv6[pair].get(c)) for c, v in its.items()} for pair, its in ipv4.items()}
 
 
 def _without_python(

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import field
 from ipaddress import IPv4Interface
 
+from overweave.agent.routed_config import VXLAN, Config
 from overweave.core.errors import FleetError, Refused, UsageError, refuse
 from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED
@@ -40,7 +41,7 @@ class Place:
     containers, by host; ``images`` are for probes where there are none, and ``busybox`` is for pairs without
     Python. ``avoid`` are addresses that must not answer from the network, by name. ``encryption``: None if
     the network is not said to be encrypted, or if nobody wants to know. ``closed``: see
-    `Backend.drained`."""
+    `Backend.drained`. ``routed`` has the settings of a routed network."""
 
     network: str
     network_id: str
@@ -53,6 +54,11 @@ class Place:
     underlay_mtu: int = 0
     encryption: Encryption | None = None
     closed: Mapping[str, str] = field(default_factory=dict)
+    routed: Config | None = None
+
+    @property
+    def has_vxlan(self) -> bool:
+        return self.routed is None or self.routed.mode == VXLAN
 
 
 def refuse_one(session: Session, names: Sequence[str] | None = None, of: str = "") -> None:
@@ -106,6 +112,8 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
     closed = backend.drained(facts)
     starting = [name for name in fleet.names if name not in closed and (choice.fresh or name not in anchors)]
     refuse(backend.refuse_containers(facts, starting))
+    configs = (facts.hosts[name].routed.config for name in fleet.names)
+    routed = next(filter(None, configs), None) if network_fact.routed else None
     return Place(
         network=fleet.network.name,
         network_id=network_fact.id,
@@ -117,14 +125,15 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
         busybox=fleet.images.busybox,
         anchors=anchors,
         avoid=_other_addresses(session, facts, network_fact) if choice.isolation else {},
-        encryption=_encryption(facts, network_fact) if choice.clear else None,
+        encryption=_encryption(facts, network_fact, routed) if choice.clear else None,
+        routed=routed,
     )
 
 
-def _encryption(facts: FleetFacts, network: NetworkFact) -> Encryption | None:
+def _encryption(facts: FleetFacts, network: NetworkFact, routed: Config | None) -> Encryption | None:
     if tunnel := facts.fleet.tunnel:
         outside = {name: _outside_tunnel(facts.hosts[name]) for name in facts.fleet.names}
-        return Encryption(outside, vxlan_port(facts), tunnel.port, INTERFACE)
+        return Encryption(outside, vxlan_port(facts), tunnel.port, INTERFACE, routed.ranges if routed else ())
     if ENCRYPTED not in network.options:
         return None
     advertise, _ = addresses(facts)
@@ -176,7 +185,7 @@ def _network_by_host(facts: FleetFacts, hosts: Sequence[str], name: str) -> dict
     """The network as each host has it. A worker of a swarm lists a network only while something there uses
     it, so it gets what a manager lists."""
     named = {host: facts.hosts[host].network(name) for host in hosts}
-    networks = {host: n if n and n.driver == "overlay" else None for host, n in named.items()}
+    networks = {host: n if n and n.spans_hosts else None for host, n in named.items()}
     members = [host for host in hosts if facts.hosts[host].member.node in facts.nodes]
     listed = next((n for host in members if (n := networks[host]) and n.scope == "swarm"), None)
     return networks | {host: networks[host] or listed for host in members}

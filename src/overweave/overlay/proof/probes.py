@@ -14,7 +14,7 @@ from overweave.core.model import OWN_LOG, PROBE_LABEL
 from overweave.core.names import container_name
 from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import EngineReader, Writer
-from overweave.remote.facts.parsing import text, whole
+from overweave.remote.facts.parsing import ip, text, whole
 
 from .agents import ProbeEndpoint
 from .busybox import server
@@ -102,4 +102,5 @@ def find_endpoint(engine: EngineReader, host: str, name: str, network: str) -> P
             host=host,
             hint="see `docker ps -a` there, then prove again",
         )
-    return ProbeEndpoint(host, name, address, pid, str(endpoint.get("MacAddress") or ""))
+    mac, address6 = (str(endpoint.get(key) or "") for key in ("MacAddress", "GlobalIPv6Address"))
+    return ProbeEndpoint(host, name, address, pid, mac, ip(address6))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import cached_property
 
+from overweave.agent.routed_config import DEVICE
 from overweave.core.frozen import frozen
 from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import Reader
@@ -19,13 +20,19 @@ NOWHERE = Namespace("", 0, (), (), (), ())
 
 
 def gather_namespaces(readers: Mapping[str, Reader], place: Place, cancel: Cancel) -> dict[str, Namespace]:
-    """The network's namespace on each host; an empty one where it has none."""
-    asked = namespaces.ask(namespaces.pattern(place.network_id))
+    """The network's namespace on each host; an empty one where it has none. Of a routed network, its part
+    of the host's own."""
+    asked = namespaces.ask("" if place.routed else namespaces.pattern(place.network_id))
 
     def of_host(name: str) -> Namespace:
         (result,) = readers[name].ask(asked.query)
-        return namespaces.newest(namespaces.parse_namespaces(result, asked.mark), place.network_id) or NOWHERE
+        found = namespaces.parse_namespaces(result, asked.mark)
+        if place.routed:
+            return found.get(namespaces.HOST, NOWHERE).only(DEVICE)
+        return namespaces.newest(found, place.network_id) or NOWHERE
 
+    if not place.has_vxlan:
+        return dict.fromkeys(readers, NOWHERE)
     # For a host that went away meanwhile, its agent or its missing entries say so.
     return dict.fromkeys(readers, NOWHERE) | each(readers, of_host, cancel=cancel).values
 

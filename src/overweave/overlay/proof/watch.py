@@ -51,6 +51,8 @@ class Encryption:
     vxlan: int = VXLAN_PORT
     tunnel: int = 0
     interface: str = ""
+    ranges: tuple[str, ...] = ()
+    """Of a routed network: no packet for them may leave past the tunnel."""
 
     @property
     def name(self) -> str:
@@ -115,7 +117,7 @@ def watching(
     programs: dict[str, Program[WatchReport]] = {}
 
     def start(name: str) -> None:
-        peers = [address for address, host in names.items() if host != name]
+        peers = [address for address, host in names.items() if host != name] + [*encryption.ranges]
         arguments = (encryption.vxlan, watched, encryption.tunnel, encryption.interface, *peers)
         programs[name] = Program(readers[name], "cleartext", token, arguments, reports[name], seconds=seconds)
         reaches(programs[name], READY, READY_SECONDS, clock, cancel)

@@ -183,7 +183,9 @@ def close_ports(facts: FleetFacts) -> Plan:
 def remove_unused(facts: FleetFacts, teardown: Plan) -> Plan:
     """The plan that removes the tunnel from all hosts after a teardown; empty if an engine stays in a swarm
     or a cluster store that knows it by its address in there."""
-    tunnel = facts.fleet.tunnel
+    tunnel, network = facts.fleet.tunnel, facts.fleet.network.name
+    if any(host.routed.there and not host.routed.is_of(network) for host in facts.hosts.values()):
+        return Plan()
     if tunnel and tunnel.keeping.issuperset(facts.fleet.names) and not unnamed_peers(facts):
         return remove(facts, facts.fleet.names)
     leaving = {step.host for step in teardown.steps if isinstance(step, LeaveSwarm | RestartEngine)}

@@ -13,7 +13,7 @@ from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.errors import EngineError, EngineSilent
 from overweave.core.frozen import frozen
 from overweave.core.image_names import listed_name
-from overweave.core.model import ETCD, PROBE_LABEL, SPEC_LABEL
+from overweave.core.model import ETCD, PROBE_LABEL, ROUTED_LABEL, SPEC_LABEL
 from overweave.core.protocols import EngineReader, Json, Reader, unless_gone
 from overweave.core.render import script
 from overweave.remote.facts.swarm.nodes import SwarmMembership, parse_member
@@ -135,6 +135,15 @@ class NetworkFact:
     pools: tuple[Pool, ...] = ()
     labels: dict[str, str] = field(default_factory=dict)
     instance: bool = False
+
+    @property
+    def routed(self) -> str:
+        """The range of the routed network that it is a slice of; "" for any other network."""
+        return self.labels.get(ROUTED_LABEL, "") if self.driver == "bridge" else ""
+
+    @property
+    def spans_hosts(self) -> bool:
+        return self.driver == "overlay" or bool(self.routed)
 
     @property
     def is_ingress(self) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field
 
+from overweave.agent.routed_config import GUARD_TABLE, NAMES_TABLE
 from overweave.core.command import Result, query_script
 from overweave.core.frozen import frozen
 from overweave.remote.firewall import iptables, nft
@@ -69,6 +70,8 @@ def question(
         ipv4, _, ipv6 = result.stdout.partition(f"{_IPV6}\n")
         tables += [*iptables.parse_iptables(ipv4, variant), *iptables.parse_iptables(ipv6, variant, "ip6")]
     shown = {(table.family, table.name) for table in tables if table.tool is Tool.IPTABLES_NFT}
+    # The agent of a routed network compares these itself, and they drop nothing that it needs.
+    shown |= {("inet", GUARD_TABLE), ("inet", NAMES_TABLE)}
     problem = ""
     if any(len(result.stdout) >= LIMIT for result in (of_nft, of_legacy, as_json)):
         problem = f"there are more than {LIMIT / 1e6:.1f} MB of rules"

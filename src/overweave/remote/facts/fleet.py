@@ -7,6 +7,7 @@ from dataclasses import field, replace
 from functools import cached_property
 
 from overweave.core.errors import NoWayToPorts
+from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.remote.certificates import CertificateAuthority, Issuer
@@ -78,6 +79,7 @@ class FleetFacts:
       passes less than the hosts' interfaces and the tunnel would send.
     - ``swarm`` is the swarm as one of its managers sees it, None if none of the hosts is a manager.
     - ``docker_offers``, only for preflight, has the hosts that are to get Docker.
+    - ``measured_by_backend``, only for preflight, is what `Backend.gather_details` has found.
     """
 
     fleet: Fleet
@@ -98,6 +100,7 @@ class FleetFacts:
     store_at: str = ""
     next_ca: CertificateAuthority | None = None
     docker_offers: Mapping[str, DockerOffer] = field(default_factory=dict)
+    measured_by_backend: tuple[Finding, ...] = ()
 
     def with_fleet(self, fleet: Fleet) -> FleetFacts:
         """The same facts for a fleet that should be different."""

@@ -39,6 +39,7 @@ from . import (
     openings,
     peers,
     python,
+    routed,
     routing,
     tunnel,
 )
@@ -60,6 +61,7 @@ from .parsing import NONSENSE, ip, ipv4, reason_of
 from .peers import Peers
 from .python import Python
 from .question import Answers, Question, ask_all, output_of, success_of
+from .routed import RoutedFacts
 from .tunnel import TunnelFacts
 
 _FIRST_FILE = 'for file; do test ! -e "$file" || { head -c 65536 "$file"; break; }; done'
@@ -91,6 +93,7 @@ QUESTIONS: dict[str, Question[Any]] = {
     "python": python.question,
     "monitor": monitor.question,
     "openings": openings.question,
+    "routed": routed.question,
 }
 """The question for each field of `HostFacts` that needs nothing else."""
 ADVERTISE = "--cluster-advertise="
@@ -137,6 +140,7 @@ class HostFacts:
     mtu_probing: bool = False
     openings: Openings = field(default_factory=Openings)
     package_manager: str = ""
+    routed: RoutedFacts = field(default_factory=RoutedFacts)
 
     @cached_property
     def known(self) -> tuple[NeededSubnet, ...]:
@@ -187,6 +191,8 @@ class HostFacts:
         if self.member.active:
             node_certificate = self.node_certificate
             return (node_certificate.data_path if node_certificate else "") or ip(self.member.address)
+        if self.routed.config and not self.uses_store:
+            return self.routed.config.own.address
         flags = self.unit.arguments if isinstance(self.unit, Unit) else ()
         flag = next((a.partition("=")[2] for a in flags if a.startswith(ADVERTISE)), "")
         address_or_interface = flag.rpartition(":")[0] or flag

@@ -9,6 +9,7 @@ from dataclasses import field, replace
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 from typing import Any
 
+from overweave.agent.routed_config import BRIDGE, ROUTE_PROTOCOL
 from overweave.core.command import Result, query
 from overweave.core.errors import CommandFailed, OverweaveError
 from overweave.core.frozen import frozen
@@ -39,19 +40,22 @@ class Interface:
     @property
     def is_dockers(self) -> bool:
         """Whether it has a name that engines give to their interfaces."""
-        return re.fullmatch(r"docker\d+|docker_gwbridge|br-[0-9a-f]{12}|veth.*", self.name) is not None
+        names = r"docker\d+|docker_gwbridge|br-[0-9a-f]{12}|veth.*"
+        return self.name == BRIDGE or re.fullmatch(names, self.name) is not None
 
 
 @frozen
 class Route:
     """``gateway``: packets go through a router, so the destination is not on this link. ``router`` is the
-    router's address, and ``source`` the host's own for this route, if the host says them."""
+    router's address, and ``source`` the host's own for this route, if the host says them. ``routed``: it is
+    one of a routed network."""
 
     destination: IPv4Network
     interface: str
     gateway: bool = False
     router: IPv4Address | None = None
     source: str = field(default="", compare=False)
+    routed: bool = False
 
 
 @frozen
@@ -128,4 +132,5 @@ def _route(raw: Mapping[str, Any]) -> Route:
         bool(router or hop.get("via")),
         IPv4Address(router) if router else None,
         ipv4(text_at(raw, "prefsrc")),
+        str(raw.get("protocol")) == ROUTE_PROTOCOL or hop.get("dev") == BRIDGE,
     )

@@ -103,8 +103,11 @@ class Live:
 
     @cached_property
     def participating(self) -> tuple[str, ...]:
-        """Hosts whose running engine has a cluster store, or is in a swarm."""
-        return tuple(name for name, host in self.facts.hosts.items() if host.member.active or host.uses_store)
+        """Hosts whose running engine has a cluster store, is in a swarm, or has a slice."""
+        hosts = self.facts.hosts.items()
+        return tuple(
+            name for name, host in hosts if host.member.active or host.uses_store or host.routed.there
+        )
 
 
 def gather_overlay(reader: Reader, *, engine_died: bool = False) -> HostLive:

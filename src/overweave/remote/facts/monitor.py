@@ -13,7 +13,7 @@ from overweave.core.model import FOLDER_PATTERN, OWN_ADDRESS, Monitor
 from overweave.core.printable import one_line
 
 from .before import FOLDER as STATE_FOLDER
-from .parsing import properties
+from .parsing import digests, properties, root_key
 from .question import asks
 
 NAME = "overweave-monitor"
@@ -83,14 +83,13 @@ def _settings(text: str) -> Settings | None:
 def question(listed: Result, shown: Result, options: Result, config: Result, key: Result) -> MonitorFacts:
     if not (listed.stdout or shown.stdout):
         return MonitorFacts()
-    digests = {path: digest for digest, path in re.findall(r"^(\w{64})  (\S+)$", listed.stdout, re.MULTILINE)}
-    unit, secret = properties(shown.stdout), re.fullmatch(r"600 0\n([0-9a-f]{64})", key.stdout)
+    unit = properties(shown.stdout)
     return MonitorFacts(
         there=True,
-        digests={path: digests[path] for path in FILES if path in digests},
+        digests=digests(listed.stdout, FILES),
         options=_options(options.stdout),
         settings=_settings(config.stdout),
-        key=Secret(secret[1]) if secret else None,
+        key=root_key(key.stdout),
         has_key_file=bool(key.stdout),
         enabled=unit.get("UnitFileState") == "enabled",
         state=one_line(unit.get("SubState", ""), 40),

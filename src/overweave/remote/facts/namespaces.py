@@ -9,11 +9,15 @@ from __future__ import annotations
 import json
 import secrets
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from functools import cached_property
+from ipaddress import IPv4Address
 from typing import Any
 
 from overweave.core.command import Query, Result, query_script
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
+from overweave.core.ip import ipv4_networks
 from overweave.core.printable import one_line
 from overweave.core.render import script
 
@@ -119,7 +123,40 @@ class Namespace:
 
     def knows(self, address: str) -> bool:
         """Whether there is a neighbour entry for a container's address."""
-        return any(n.address == address and n.mac for n in self.neighbours)
+        return self.next_hop(address) in self._macs
+
+    def next_hop(self, address: str) -> str:
+        """The gateway of the narrowest route to an IPv4 address, but for the default route; else itself."""
+        number = int(IPv4Address(address)) if self._gateways else 0
+        found = (gateways.get(number >> bits) for bits, gateways in self._gateways.items())
+        return next(filter(None, found), address)
+
+    @cached_property
+    def _gateways(self) -> dict[int, dict[int, str]]:
+        by_bits: dict[int, dict[int, str]] = {}
+        for route in self.routes:
+            for to in ipv4_networks([route.destination]) if route.gateway else ():
+                bits = 32 - to.prefixlen
+                by_bits.setdefault(bits, {})[int(to.network_address) >> bits] = route.gateway
+        return dict(sorted(by_bits.items()))
+
+    @cached_property
+    def _macs(self) -> dict[str, str]:
+        return {n.address: n.mac for n in self.neighbours if n.mac}
+
+    @cached_property
+    def _vteps(self) -> dict[str, str]:
+        return {f.mac: f.vtep for f in self.forwarding if f.vtep}
+
+    def only(self, device: str) -> Namespace:
+        """With nothing but one link, and its entries and routes."""
+        return replace(
+            self,
+            links=tuple(link for link in self.links if link.name == device),
+            neighbours=tuple(one for one in self.neighbours if one.device == device),
+            forwarding=tuple(one for one in self.forwarding if one.device == device),
+            routes=tuple(one for one in self.routes if one.device == device),
+        )
 
     def vtep_of(self, address: str, mac: str = "") -> str:
         """The address of the host to which packets for a container go, "" without an FDB entry.
@@ -128,9 +165,7 @@ class Namespace:
         missing one again at the next ARP request (measured with Docker 20.10). Until then containers use the
         MAC that they know.
         """
-        macs = {n.address: n.mac for n in self.neighbours if n.mac}
-        where = {f.mac: f.vtep for f in self.forwarding if f.vtep}
-        return where.get(macs.get(address, mac), "")
+        return self._vteps.get(self._macs.get(self.next_hop(address), mac), "")
 
 
 @frozen

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import IPv4Address, ip_address
 from typing import Any
 
+from overweave.core.command import Secret
 from overweave.core.errors import EngineError, OverweaveError
 from overweave.core.printable import one_line
 
@@ -120,3 +121,15 @@ def _exact(value: object) -> str:
     if not isinstance(value, str | int | float):
         raise ValueError(f"{value!r:.80} is no text")
     return str(value)
+
+
+def digests(listing: str, paths: Iterable[str]) -> dict[str, str]:
+    """What `sha256sum` says of these files."""
+    found = {path: digest for digest, path in re.findall(r"^(\w{64})  (\S+)$", listing, re.MULTILINE)}
+    return {path: found[path] for path in paths if path in found}
+
+
+def root_key(printed: str) -> Secret | None:
+    """A key after the mode and the owner of its file; None if it is damaged, or if others can read it."""
+    match = re.fullmatch(r"600 0\n([0-9a-f]{64})", printed)
+    return Secret(match[1]) if match else None

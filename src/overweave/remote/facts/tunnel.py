@@ -183,7 +183,8 @@ class TunnelFacts:
     def lacking(self) -> tuple[Entry, ...]:
         """The entries that WireGuard does not have, or has with other addresses."""
         peers = self.running.peers if self.running else ()
-        has = {peer.key: {str(one.network_address) for one in peer.allowed} for peer in peers}
+        # Wider ones are the slices of a routed network.
+        has = {p.key: {str(one.network_address) for one in p.allowed if one.prefixlen == 32} for p in peers}
         return tuple(entry for entry in self.entries if has.get(entry.key) != {*entry.allowed, *entry.kept})
 
     @property

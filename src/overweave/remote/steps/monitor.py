@@ -10,7 +10,7 @@ from overweave.core.command import Change, change_script
 from overweave.core.errors import CommandFailed
 from overweave.core.frozen import frozen
 from overweave.remote.facts.monitor import FILES, FOLDER, KEY, NAME, UNIT
-from overweave.remote.undo import ASIDE, UndoRecord
+from overweave.remote.undo import UndoRecord, files_aside, files_back
 
 from .base import HostStep, Repair, does_not_start
 from .context import StepContext
@@ -23,16 +23,6 @@ systemctl --quiet --no-reload enable {UNIT} && systemctl daemon-reload || exit
 {START_UNIT}start_unit restart {UNIT} 90 && exec rm -f -- "$@"
 """
 """Arguments: files that the former monitor has written, and this one does not."""
-_SET_ASIDE = f"""\
-for file; do [ ! -e "$file" ] || cp -p "$file" "$file{ASIDE}" || exit; done
-"""
-_BRING_BACK = f"""\
-for file in {shlex.join(FILES)}; do
-  rm -f "$file.new"
-  [ ! -e "$file{ASIDE}" ] || mv "$file{ASIDE}" "$file" || exit
-done
-systemctl daemon-reload
-"""
 
 
 def start(context: StepContext, host: str, *obsolete: str) -> None:
@@ -81,13 +71,12 @@ class RunMonitor(HostStep):
         new = shlex.join({self.textfile} - {self.former_textfile, ""})
         # At a boot, the monitor waits for the rollback, so this must not wait for the monitor.
         again = f"systemctl --no-block start {UNIT}\n" if self.runs else ""
-        return UndoRecord("service", f"systemctl --quiet stop {UNIT}\nrm -f {new}\n{_BRING_BACK}{again}")
+        return UndoRecord(
+            "service", f"systemctl --quiet stop {UNIT}\nrm -f {new}\n{files_back(FILES)}{again}"
+        )
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
-        if not self.there:
-            return None
-        remove = UndoRecord("settle", f"rm -f {shlex.join(path + ASIDE for path in FILES)}\n")
-        return change_script(_SET_ASIDE, *FILES), remove
+        return files_aside(FILES) if self.there else None
 
 
 @frozen

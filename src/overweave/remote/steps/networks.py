@@ -10,6 +10,7 @@ from typing import Any
 
 from overweave.core.errors import DeadlineExceeded, EngineError
 from overweave.core.frozen import frozen
+from overweave.core.model import MTU_OPTION, ROUTED_LABEL
 from overweave.core.printable import visible
 from overweave.core.protocols import Engine, unless_gone
 from overweave.remote.facts.networks import NONE_HERE
@@ -31,6 +32,8 @@ class CreateNetwork(HostStep):
     def __str__(self) -> str:
         subnets = ", ".join(_pool(c) for c in self.spec["IPAM"]["Config"])
         shown = {} if self.name == GATEWAY_BRIDGE else self.spec["Options"]
+        if ROUTED_LABEL in (self.spec.get("Labels") or ()):
+            shown = {"mtu": shown[MTU_OPTION]}
         options = "".join(f", {visible(key)}={visible(value)}" for key, value in sorted(shown.items()))
         internal = ", internal" if self.spec.get("Internal") else ""
         details = f"{subnets or 'any subnet'}{internal}{options}"

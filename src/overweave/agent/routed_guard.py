@@ -1,0 +1,83 @@
+"""The packet filters of a routed network: only its containers and its hosts reach its containers.
+
+There are two layers, since `nft flush ruleset` removes the first. The second is IPsec policies that block,
+which no firewall touches. They let in what comes from the range, and what the first layer has marked.
+"""
+
+from __future__ import annotations
+
+from .routed_config import BRIDGE, DNS_PORT, GUARD_TABLE, MARK, VNI, VXLAN, Config
+
+ALLOW, BLOCK = VNI, VNI + 1
+"""Priorities of the IPsec policies, by which they are found again."""
+COMMENT = "overweave-routed"
+
+
+def table(config: Config) -> str:
+    mark = f"meta mark set meta mark | {MARK:#x}"
+    ours = f'{{ "{BRIDGE}", "{config.device}" }}'
+    not_local = f'iifname != {{ "lo", "{BRIDGE}" }}'
+    marking, forged, forward, arriving, leaving, nat = ([""] for _ in range(6))
+    for ip, whole, own, gateway in zip(
+        ("ip", "ip6"), config.ranges, config.slices(config.number), config.gateways(config.number)
+    ):
+        marking += [f"{ip} daddr {own} ct {it} {mark}" for it in ("status dnat", "state established,related")]
+        forged += [f'iifname "{BRIDGE}" oifname != "{BRIDGE}" {ip} saddr != {own} drop']
+        forward += [f"iifname {ours} {ip} saddr {whole} accept", f"{ip} daddr {whole} drop"]
+        arriving += [
+            f"{not_local} {ip} {end} ct state new drop" for end in (f"saddr {whole}", f"daddr {gateway}")
+        ]
+        leaving += [f'{ip} daddr {whole} oifname != {{ "lo", "{BRIDGE}", "{config.device}" }} drop']
+        nat += [f'{ip} saddr {own} {ip} daddr != {whole} oifname != "{BRIDGE}" masquerade']
+    if config.mode == VXLAN:
+        # Only our VNI: preflight measures the port with another one, also from hosts that are yet to join.
+        frames = f"udp dport {config.port} @th,96,24 {VNI}"
+        ip = "ip6" if ":" in config.own.address else "ip"
+        hosts = ", ".join(member.address for member in config.members)
+        arriving += [f'{frames} iifname "{BRIDGE}" drop', f"{frames} {ip} saddr != {{ {hosts} }} drop"]
+        # A container's frames would leave with the address of its host.
+        forged += [f"{frames} drop"]
+    replies = ["ct state established,related accept", "ct status dnat accept"]
+    bridged = f'iifname "{BRIDGE}" oifname "{BRIDGE}" accept'
+    chains = {
+        "to_slice": ("filter hook prerouting priority -90", marking),
+        "passing": ("filter hook forward priority -10", [*forged, *replies, bridged, *forward]),
+        "to_host": ("filter hook input priority -10", arriving),
+        # Preflight marks the packets with which it tries direct routes.
+        "no_leak": ("filter hook postrouting priority 0", [f"meta mark & {MARK:#x} != 0 accept", *leaving]),
+        "to_outside": ("nat hook postrouting priority 99", nat),
+    }
+    return replacing(GUARD_TABLE, [chain(name, rules, kind) for name, (kind, rules) in chains.items()])
+
+
+def chain(name: str, rules: list[str], kind: str = "") -> str:
+    head = [f"type {kind};"] if kind else []
+    return "\n".join((f"chain {name} {{", *head, *filter(None, rules), "}"))
+
+
+def replacing(name: str, parts: list[str]) -> str:
+    """One transaction, so that no packet meets half of a table."""
+    return "\n".join((removing(name), f"table inet {name} {{", *parts, "}\n"))
+
+
+def removing(name: str) -> str:
+    return f"add table inet {name}\ndelete table inet {name}\n"
+
+
+def policies(config: Config) -> dict[str, str]:
+    """The action of each IPsec policy, by its selector. Those that allow come first."""
+    anywhere = list(zip(("0.0.0.0/0", "::/0"), config.ranges))
+    allowed = [f"src {whole} dst {whole} dir fwd" for whole in config.ranges]
+    allowed += [f"src {any_} dst {whole} dir fwd mark {MARK:#x} mask {MARK:#x}" for any_, whole in anywhere]
+    blocked = {
+        f"src {any_} dst {whole} dir fwd": f"action block priority {BLOCK}" for any_, whole in anywhere
+    }
+    return {**dict.fromkeys(allowed, f"action allow priority {ALLOW}"), **blocked}
+
+
+def openings(whole: str) -> list[str]:
+    """Rules of iptables, as `-S` prints them. No table of ours can overrule the DROP policy that an engine
+    gives to FORWARD, or ufw to INPUT."""
+    accept = f"-m comment --comment {COMMENT} -j ACCEPT"
+    questions = (f"INPUT -i {BRIDGE} -p {p} -m {p} --dport {DNS_PORT} {accept}" for p in ("udp", "tcp"))
+    return [f"FORWARD -s {whole} -d {whole} {accept}", *questions]

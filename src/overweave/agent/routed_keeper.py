@@ -1,0 +1,115 @@
+"""Keeps the kernel's part of a routed network whole: the names that are diverted, and whatever a firewall's
+reload or a network manager removes."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import select
+import socket
+import struct
+import time
+from typing import TYPE_CHECKING
+
+from .routed_config import Config
+from .routed_divert import install, is_installed, update
+from .routed_path import RUN_FOLDER, converge
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+STATE = f"{RUN_FOLDER}/state.json"
+NETLINK_NETFILTER, NFTABLES_GROUP, IPV4_ROUTES_GROUP = 12, 1 << 6, 0x40
+DELETIONS = (2, 5, 8)
+"""Messages of nftables: a table, a chain or a rule is gone. iptables-nft sends them, too."""
+REST_SECONDS, IDLE_SECONDS = 1.0, 30.0
+"""Between two looks at the kernel: at least, and at most."""
+
+
+class Keeper:
+    """`run` has a thread of its own, since commands take longer than a DNS answer may."""
+
+    def __init__(
+        self, config: Config, parts: Callable[[], set[bytes] | None], state: Callable[[], object]
+    ) -> None:
+        """``parts`` gives those of all names, or None while those of an earlier agent are still better."""
+        self._config, self._parts, self._state = config, parts, state
+        self._installed: set[bytes] | None = None
+        self._written = ""
+        self._woken, self._waker = socket.socketpair()
+        self._waker.setblocking(False)
+        self._rules = _subscribed(NETLINK_NETFILTER, NFTABLES_GROUP)
+        self._routes = _subscribed(socket.NETLINK_ROUTE, IPV4_ROUTES_GROUP)
+
+    def wake(self) -> None:
+        if not select.select([self._woken], [], [], 0)[0]:
+            self._waker.send(b"!")
+
+    def restore(self) -> None:
+        """Raises `OSError`."""
+        for line in converge(self._config):
+            print(line, flush=True)
+        if not is_installed():
+            parts = self._parts() or set()
+            install(self._config, parts)
+            self._installed = parts
+
+    def run(self) -> None:
+        looked, due = time.monotonic(), IDLE_SECONDS
+        while True:
+            left = max(looked + due - time.monotonic(), 0)
+            ready = select.select([self._woken, self._rules, self._routes], [], [], left)[0]
+            if self._woken in ready:
+                self._woken.recv(4096)
+            if _has_news(self._rules, lambda kind: kind & 0xFF in DELETIONS) | _has_news(self._routes, bool):
+                due = REST_SECONDS
+            try:
+                if time.monotonic() >= looked + due:
+                    looked, due = time.monotonic(), IDLE_SECONDS
+                    self.restore()
+                self._follow_names()
+            except OSError as e:
+                print(e, flush=True)
+                due = REST_SECONDS
+            self._write_state()
+
+    def _follow_names(self) -> None:
+        if (parts := self._parts()) is None:
+            return
+        installed, self._installed = self._installed, None
+        if installed is None:
+            install(self._config, parts)
+        else:
+            update(installed, parts)
+        self._installed = parts
+
+    def _write_state(self) -> None:
+        if (text := json.dumps(self._state())) != self._written:
+            self._written = text
+            with open(f"{STATE}.new", "w") as file:
+                file.write(text)
+            os.replace(f"{STATE}.new", STATE)
+
+
+def _subscribed(protocol: int, groups: int) -> socket.socket:
+    sock = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol)
+    sock.bind((0, groups))
+    sock.setblocking(False)
+    return sock
+
+
+def _has_news(sock: socket.socket, matters: Callable[[int], bool]) -> bool:
+    """Read all messages. Those that were lost may have mattered."""
+    news = False
+    while True:
+        try:
+            data, at = sock.recv(1 << 16), 0
+        except OSError as e:
+            if e.errno != errno.ENOBUFS:
+                return news
+            news = True
+            continue
+        while at + 6 <= len(data):
+            size, kind = struct.unpack_from("IH", data, at)
+            news, at = news or matters(kind), at + max((size + 3) & ~3, 16)

@@ -1,0 +1,278 @@
+"""Makes the kernel's state that of a routed network, or removes it. Packets then need no program of ours.
+
+Each part compares what the kernel has with what is wanted, and yields the commands that close the gap. So
+entries that are right are never touched. Everything of ours has a name, a number or a comment of its own, so
+a removal needs no settings.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from .commands import run
+from .records import parse
+from .routed_config import (
+    DEVICE,
+    DIRECT,
+    GUARD_TABLE,
+    NAMES_TABLE,
+    PREFIX6,
+    ROUTE_PROTOCOL,
+    TUNNEL,
+    TUNNEL_DEVICE,
+    VNI,
+    VXLAN,
+    Config,
+    Member,
+)
+from .routed_guard import ALLOW, BLOCK, COMMENT, openings, policies, removing, table
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator
+
+RUN_FOLDER = "/run/overweave-routed"
+WRITTEN, ZONED = f"{RUN_FOLDER}/guard", f"{RUN_FOLDER}/firewalld"
+TUNNEL_SCRIPT = "/etc/overweave/tunnel/tunnel.sh"
+LABEL = "lo:ow"
+IP, BRIDGE_TOOL, NFT = (
+    ("ip", "-force", "-batch", "-"),
+    ("bridge", "-force", "-batch", "-"),
+    ("nft", "-f", "-"),
+)
+FIREWALLD = "org.fedoraproject.FirewallD1"
+ZONES = ("busctl", "--auto-start=no", "call", FIREWALLD, "/org/fedoraproject/FirewallD1", f"{FIREWALLD}.zone")
+
+
+class Gap(NamedTuple):
+    """``what`` differs, in words. The ``command`` gets ``text`` as its input. A ``vital`` one must work."""
+
+    what: str
+    command: tuple[str, ...]
+    text: str = ""
+    vital: bool = False
+
+
+def gaps(config: Config | None) -> Iterator[Gap]:
+    """None stands for no network. Each part looks when the earlier ones are done. The filters are the first
+    to come, and the last to go."""
+    parts = [_guard, _policies, _openings, _zone, _addresses, _device, _entries, _allowed, _routes]
+    for part in parts if config else reversed(parts):
+        yield from part(config)
+
+
+def converge(config: Config | None) -> list[str]:
+    """Close all gaps, and return a sentence for each. Raises `OSError` if a vital command fails."""
+    said = []
+    for gap in gaps(config):
+        try:
+            run(*gap.command, text=gap.text)
+            said.append(f"corrected: {gap.what}")
+        except OSError as e:
+            if gap.vital:
+                raise OSError(f"{gap.what}, and {gap.command[0]} fails: {e}") from e
+            said.append(f"{gap.what}, and {gap.command[0]} fails: {e}")
+        if config and gap.command == NFT:
+            _save(WRITTEN, gap.text + _listed_guard())
+        if gap.command[: len(ZONES)] == ZONES:
+            _save(ZONED, " ".join(config.ranges) if config else "")
+    return said
+
+
+def _ask(*command: str) -> str:
+    """Nothing for a program or an object that does not exist."""
+    try:
+        return run(*command)
+    except OSError:
+        return ""
+
+
+def _objects(*command: str) -> list[Any]:
+    printed = _ask(command[0], "-json", *command[1:])
+    return [one for one in parse(printed[printed.find("[") :]) if one] if "[" in printed else []
+
+
+def _saved(path: str) -> str:
+    try:
+        with open(path) as file:
+            return file.read()
+    except OSError:
+        return ""
+
+
+def _save(path: str, text: str) -> None:
+    if os.path.isdir(RUN_FOLDER):
+        with open(path, "w") as file:
+            file.write(text)
+
+
+def _batch(
+    what: str, tool: tuple[str, ...], found: Collection[str], wanted: Collection[str], add: str, delete: str
+) -> Iterator[Gap]:
+    """``add`` and ``delete`` are the tool's commands for an entry. An entry that `add` replaces has the same
+    first word as its successor."""
+    missing = [entry for entry in wanted if entry not in found]
+    replaced = {entry.split()[0] for entry in missing} - {"unreachable"}
+    extra = [entry for entry in found if entry not in wanted and entry.split()[0] not in replaced]
+    if missing or extra:
+        lines = [*map(delete.format, extra), *map(add.format, missing)]
+        first = f"{missing[0]} is missing" if missing else f"{extra[0]} is not wanted"
+        more = f", and {len(lines) - 1} more differ" if lines[1:] else ""
+        yield Gap(f"the {what} {first}{more}", tool, "\n".join(lines) + "\n")
+
+
+def _listed_guard() -> str:
+    return _ask("nft", "-s", "-nn", "list", "table", "inet", GUARD_TABLE)
+
+
+def _guard(config: Config | None) -> Iterator[Gap]:
+    if not config:
+        if _ask("nft", "--version"):
+            yield Gap("its tables of nftables remain", NFT, removing(NAMES_TABLE) + removing(GUARD_TABLE))
+    elif _saved(WRITTEN) != table(config) + _listed_guard():
+        yield Gap(
+            f"the table {GUARD_TABLE} of nftables is missing or changed", NFT, table(config), vital=True
+        )
+
+
+def _policies(config: Config | None) -> Iterator[Gap]:
+    found = set()
+    for line in _ask("ip", "-o", "xfrm", "policy", "list", "dir", "fwd").splitlines():
+        if re.search(rf" priority ({ALLOW}|{BLOCK})\b", line):
+            mark = re.search(r"mark (\w+)/(\w+)", line)
+            found.add(
+                " ".join(line.split()[:4]) + " dir fwd" + (mark.expand(r" mark \1 mask \2") if mark else "")
+            )
+    wanted = policies(config) if config else {}
+    lines = [f"xfrm policy update {it} {action}\n" for it, action in wanted.items() if it not in found]
+    lines += [f"xfrm policy delete {it}\n" for it in sorted(found - wanted.keys())]
+    # A kernel without them still has the first layer.
+    if lines and (found or not _lacks_xfrm()):
+        # It stops at the first error, so nothing is blocked unless the rest is allowed.
+        yield Gap("its IPsec policies are missing or changed", ("ip", "-batch", "-"), "".join(lines))
+
+
+def _lacks_xfrm() -> bool:
+    return not _ask("ip", "xfrm", "policy", "count")
+
+
+def _openings(config: Config | None) -> Iterator[Gap]:
+    for at, tool in enumerate(("iptables", "ip6tables")):
+        if listed := "".join(_ask(tool, "-w", "10", "-S", chain) for chain in ("INPUT", "FORWARD")):
+            found = [line[3:].replace('"', "") for line in listed.splitlines() if COMMENT in line]
+            wanted = openings(config.ranges[at]) if config and config.ranges[at:] else []
+            for rule in (rule for rule in found if rule not in wanted):
+                yield Gap(
+                    f"{tool} has an old rule in {rule.split()[0]}", (tool, "-w", "10", "-D", *rule.split())
+                )
+            for rule in (rule for rule in wanted if rule not in found):
+                yield Gap(
+                    f"{tool} lacks a rule in {rule.split()[0]}", (tool, "-w", "10", "-I", *rule.split())
+                )
+
+
+def _zone(config: Config | None) -> Iterator[Gap]:
+    """firewalld rejects what is forwarded from one zone to another. Only its running state changes."""
+    if os.path.isdir("/etc/firewalld") and (listed := _ask(*ZONES, "getSources", "s", "trusted")):
+        found, wanted = re.findall(r'"([^"]+)"', listed), config.ranges if config else ()
+        for old in (one for one in _saved(ZONED).split() if one in found and one not in wanted):
+            yield Gap(f"firewalld still trusts {old}", (*ZONES, "removeSource", "ss", "trusted", old))
+        for new in (one for one in wanted if one not in found):
+            yield Gap(f"firewalld does not trust {new}", (*ZONES, "addSource", "ss", "trusted", new))
+
+
+def _addresses(config: Config | None) -> Iterator[Gap]:
+    """The host's source towards containers. The bridge has it, too, but only while the engine runs."""
+
+    def entry(address: str) -> str:
+        return f"{address}/128 dev lo" if ":" in address else f"{address}/32 dev lo scope host label {LABEL}"
+
+    owned = (one for link in _objects("ip", "address", "show", "dev", "lo") for one in link["addr_info"])
+    found = [entry(a["local"]) for a in owned if a.get("label") == LABEL or a["local"].startswith(PREFIX6)]
+    wanted = [entry(gateway) for gateway in config.gateways(config.number)] if config else []
+    yield from _batch("address", IP, found, wanted, "address add {}", "address delete {}")
+
+
+def _device(config: Config | None) -> Iterator[Gap]:
+    link: dict[str, Any] = next(iter(_objects("ip", "-details", "link", "show", "dev", DEVICE)), {})
+    delete = f"link delete {DEVICE}\n" if link else ""
+    if not config or config.mode != VXLAN:
+        if link:
+            yield Gap(f"the interface {DEVICE} is not wanted", IP, delete)
+        return
+    own, data = config.own, link.get("linkinfo", {}).get("info_data", {})
+    found = (link.get("address"), data.get("id"), data.get("port"), data.get("local") or data.get("local6"))
+    up = f"link set {DEVICE} mtu {config.mtu} up\n"
+    if found != (own.mac, VNI, config.port, own.address):
+        vxlan = f"type vxlan id {VNI} dstport {config.port} local {own.address} nolearning"
+        add = f"link add {DEVICE} address {own.mac} {vxlan}\n"
+        yield Gap(f"the interface {DEVICE} is missing or changed", IP, delete + add + up, vital=True)
+    elif link["mtu"] != config.mtu or "UP" not in link["flags"]:
+        yield Gap(f"the interface {DEVICE} is down or has another MTU", IP, up)
+
+
+def _next_hops(config: Config, peer: Member) -> tuple[str, ...]:
+    if config.mode == DIRECT:
+        return peer.address, peer.address6
+    return config.gateways(peer.number)[0], f"fe80::{peer.number + 1:x}"
+
+
+def _entries(config: Config | None) -> Iterator[Gap]:
+    if not config or config.mode != VXLAN:
+        return
+    found = {
+        f"{one['mac']} dst {one['dst']}"
+        for one in _objects("bridge", "fdb", "show", "dev", DEVICE)
+        if "dst" in one
+    }
+    wanted = {f"{peer.mac} dst {peer.address}" for peer in config.peers}
+    yield from _batch(
+        "FDB entry",
+        BRIDGE_TOOL,
+        found,
+        wanted,
+        *(f"fdb {verb} {{}} dev {DEVICE}" for verb in ("replace", "del")),
+    )
+    listed = _objects("ip", "neigh", "show", "dev", DEVICE, "nud", "permanent")
+    found = {f"{one['dst']} lladdr {one.get('lladdr')}" for one in listed}
+    hops = ((hop, peer) for peer in config.peers for hop in _next_hops(config, peer)[: len(config.ranges)])
+    wanted = {f"{hop} lladdr {peer.mac}" for hop, peer in hops}
+    add = f"neigh replace {{}} dev {DEVICE} nud permanent"
+    yield from _batch("neighbour entry", IP, found, wanted, add, f"neigh delete {{}} dev {DEVICE}")
+
+
+def _allowed(config: Config | None) -> Iterator[Gap]:
+    """The tunnel adds the slices to its peers whenever it loads them."""
+    if (
+        config
+        and config.mode == TUNNEL
+        and (words := _ask("wg", "show", TUNNEL_DEVICE, "allowed-ips").split())
+    ):
+        known = set(words)
+        peers = (peer for peer in config.peers if f"{peer.address}/32" in known)
+        if missing := [one for peer in peers for one in config.slices(peer.number) if str(one) not in known]:
+            yield Gap(f"the tunnel does not carry {missing[0]}", ("sh", TUNNEL_SCRIPT, "load"))
+
+
+def _routes(config: Config | None) -> Iterator[Gap]:
+    found = set()
+    for route in _objects("ip", "route", "show", "table", "all", "proto", ROUTE_PROTOCOL):
+        via = f" via {route['gateway']}" if "gateway" in route else ""
+        source = f" src {route['prefsrc']}" if "prefsrc" in route else ""
+        onlink = " onlink" * ("onlink" in route.get("flags", ()))
+        unicast = f"{route['dst']}{via} dev {route.get('dev')}{source}{onlink}"
+        found.add(f"unreachable {route['dst']}" if route.get("type") == "unreachable" else unicast)
+    commands = (f"route {verb} {{}} proto {ROUTE_PROTOCOL}" for verb in ("replace", "delete"))
+    yield from _batch("route", IP, found, dict.fromkeys(_wanted_routes(config) if config else ()), *commands)
+
+
+def _wanted_routes(config: Config) -> Iterator[str]:
+    # Without these, packets for a slice that has no route would leave by the default route.
+    yield from (f"unreachable {whole}" for whole in config.ranges)
+    sources = config.gateways(config.number)
+    for peer in config.peers:
+        for to, hop, source in zip(config.slices(peer.number), _next_hops(config, peer), sources):
+            via = "" if config.mode == TUNNEL else f" via {hop}"
+            onlink = " onlink" * (config.mode == VXLAN and to.version == 4)
+            yield f"{to}{via} dev {config.device} src {source}{onlink}"

@@ -1,0 +1,57 @@
+"""What the programs share that systemd runs."""
+
+from __future__ import annotations
+
+import array
+import contextlib
+import os
+import socket
+import sys
+import threading
+
+from .server import listen
+
+LEAST_KEY_BYTES = 16
+FIRST_PASSED = 3
+
+
+def notify(message: str, *descriptors: int) -> None:
+    """Tell systemd, if it listens."""
+    if path := os.environ.get("NOTIFY_SOCKET"):
+        rights = (
+            [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", descriptors))] if descriptors else []
+        )
+        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+            sock.sendmsg([message.encode()], rights, 0, "\0" + path[1:] if path[0] == "@" else path)
+
+
+def kept_socket(address: str, port: int, kind: socket.SocketKind) -> socket.socket:
+    """A socket that systemd keeps open while the program restarts, so that clients wait and are not refused.
+    Raises `OSError`."""
+    for descriptor in range(FIRST_PASSED, FIRST_PASSED + int(os.environ.get("LISTEN_FDS", "0"))):
+        os.set_inheritable(descriptor, False)
+        sock = socket.socket(fileno=os.dup(descriptor))
+        if (sock.type, *sock.getsockname()[:2]) == (kind, address, port):
+            return sock
+        sock.close()
+    sock = listen(address, port, kind)
+    notify("FDSTORE=1", sock.fileno())
+    return sock
+
+
+def end_with_any_thread() -> None:
+    """Without one of its threads it would be half a program. systemd starts a whole one."""
+
+    def crash(arguments: threading.ExceptHookArgs) -> None:
+        sys.__excepthook__(*arguments[:3])  # type: ignore[arg-type]
+        os._exit(1)
+
+    threading.excepthook = crash
+
+
+def read_key(path: str) -> bytes:
+    with open(path, "rb") as file:
+        key = file.read().strip()
+    if len(key) < LEAST_KEY_BYTES:
+        raise SystemExit(f"the key in {path} is too short: delete it, and run `overweave deploy-overlay`")
+    return key

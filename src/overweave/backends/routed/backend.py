@@ -1,0 +1,66 @@
+"""A routed network: no swarm, no store and no quorum."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from overweave.core.model import Batch
+from overweave.overlay.backend import Backend
+from overweave.remote.facts.engine import NetworkFact
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.steps import Plan
+
+from . import deploy, network, preflight
+
+if TYPE_CHECKING:
+    from overweave.overlay.backend import Status
+    from overweave.overlay.backend_checks import Checks
+    from overweave.overlay.backend_removal import Removal
+
+
+class RoutedBackend(Backend):
+    noun, scope = "routed network", "local"
+    overlay_driver, ipv6 = False, True
+    convergence_seconds = 10.0
+    instead_of_store = "`fab status` shows its slices; each host has the list of all"
+
+    assign_roles = staticmethod(deploy.with_settings)
+    gather_details = staticmethod(preflight.measure)
+
+    @cached_property
+    def checks(self) -> Checks:
+        from .checks import RoutedChecks
+
+        return RoutedChecks()
+
+    @cached_property
+    def status(self) -> Status:
+        from .status import RoutedStatus
+
+        return RoutedStatus()
+
+    @cached_property
+    def removal(self) -> Removal:
+        from .removal import RoutedRemoval
+
+        return RoutedRemoval()
+
+    def is_member(self, host: HostFacts) -> bool:
+        return host.routed.there
+
+    def creates_networks(self, host: HostFacts) -> bool:
+        return False
+
+    def vxlan_port(self, facts: FleetFacts) -> int:
+        return facts.fleet.routed.port or deploy.PORT
+
+    def network_differences(self, facts: FleetFacts, existing: NetworkFact) -> list[str]:
+        return network.differences(facts, existing)
+
+    def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
+        return deploy.deployment(facts)
+
+
+BACKEND = RoutedBackend()

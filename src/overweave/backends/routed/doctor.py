@@ -1,0 +1,85 @@
+"""What is wrong with a routed network in use. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from overweave.agent.routed_config import PEER_PORT
+from overweave.core.findings import Outage, error, warning
+from overweave.overlay.doctor.engines import DEPLOY
+from overweave.overlay.doctor.fault import Fault
+from overweave.overlay.doctor.places import Places
+from overweave.overlay.proof.place import running_anchors
+from overweave.remote.facts.live import Live
+from overweave.remote.facts.routed import NAME
+from overweave.remote.steps import some
+
+from . import slices
+from .deploy import run_agent
+
+RECONNECT_SECONDS = 7.0
+"""An agent calls a silent peer every five seconds."""
+
+
+def hosts(live: Live, places: Places) -> Iterator[Fault]:
+    facts, network = live.facts, live.fleet.network.name
+    configs, latest = slices.configs(facts.fleet, facts.hosts), slices.newest(facts.fleet, facts.hosts)
+    anchors = running_anchors(facts)
+    for name in facts.fleet.names:
+        host, config = facts.hosts[name], configs.get(name)
+        agent = host.routed
+        if not (config and latest):
+            if agent.is_of(network):
+                yield Fault(error("routed.settings", "its settings are damaged", fix=DEPLOY, host=name))
+            continue
+        restart = tuple(run_agent(name, agent, config))
+        repair = f"`fab repair` restarts the agent; `journalctl -u {NAME}` shows what it says"
+        if not agent.runs:
+            matters = "its containers don't resolve those of other hosts"
+            yield Fault(
+                error("routed.agent", "its agent does not run", matters=matters, fix=repair, host=name),
+                restart,
+            )
+        elif not agent.enabled:
+            yield Fault(
+                warning("routed.agent", "its agent does not start at boot", fix=repair, host=name), restart
+            )
+        for gap in agent.gaps:
+            yield Fault(error("routed.path", gap, fix=repair, host=name), restart)
+        if config.members != latest.members:
+            seen = "its list of hosts is not that of the others: it was away during a change"
+            yield Fault(error("routed.settings", seen, fix=DEPLOY, host=name))
+        if host.running and not host.network(network):
+            yield Fault(
+                error("routed.network", f"its engine has no network {network}", fix=DEPLOY, host=name)
+            )
+        elif host.running and name not in anchors:
+            matters = "`docker network prune` would remove the network"
+            yield Fault(
+                warning("routed.network", "its anchor does not run", matters=matters, fix=DEPLOY, host=name)
+            )
+
+
+def peers(live: Live, places: Places) -> Iterator[Fault]:
+    """A peer whose agent does not run has a finding of its own."""
+    facts = live.facts
+    configs = slices.configs(facts.fleet, facts.hosts)
+    names = {config.number: name for name, config in configs.items()}
+    for name, config in configs.items():
+        agent = facts.hosts[name].routed
+        unheard = [peer for peer in config.peers if agent.runs and peer.number in agent.unheard]
+        if silent := [
+            p for p in unheard if p.number not in names or facts.hosts[names[p.number]].routed.runs
+        ]:
+            others = [names.get(peer.number, peer.name) for peer in silent]
+            finding = error(
+                "routed.peers",
+                f"its agent does not hear those of {some(others)}",
+                matters=f"their containers' names don't resolve here ({agent.unheard[silent[0].number]})",
+                fix=f"let TCP {PEER_PORT} pass; if one is gone: `fab remove-host NAME --dead`",
+                host=name,
+            )
+            yield Fault(
+                replace(finding.about(others), follows=Outage.HOST | Outage.CONTROL), moment=RECONNECT_SECONDS
+            )
