@@ -1,0 +1,147 @@
+"""A routed network in its other modes, on other hosts, and through power losses."""
+
+from __future__ import annotations
+
+import re
+import time
+
+import pytest
+from tests.lab import drill, routed, swarms
+from tests.lab.bed import GREEN, NOTHING_TO_DO
+from tests.lab.marks import CURRENT
+from tests.lab.routed import pings
+
+from overweave.lab.waiting import wait_for
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+ALWAYS = "--network overweave --restart always"
+ANCHORS = [f"overweave-anchor-overweave-host{number}" for number in (2, 3)]
+
+
+def test_one_host_of_five_goes_on_alone_and_the_others_return_by_themselves(tmp_path):
+    with routed.hosts(tmp_path, [CURRENT] * 5) as bed:
+        bed.deploy().ok()
+        for host in bed.hosts:
+            swarms.run(bed, host.name, f"app-{host.name}", ALWAYS)
+        drill.off(bed.hosts[:4])
+        swarms.run(bed, "host5", "late", ALWAYS)
+        assert pings(bed, "host5", "app-host5", "late")
+        routed.resolves(bed, "host5", "app-host1", [])
+        drill.on(bed.hosts[:4])
+        engines_run = time.monotonic()
+        for host in bed.hosts[:4]:
+            wait_for(lambda h=host.name: pings(bed, "host5", f"app-{h}", "late"), 60, "an old container")
+            wait_for(lambda h=host.name: pings(bed, h, "late", f"app-{h}"), 60, "the new container")
+        print(f"all talk {time.monotonic() - engines_run:.1f} s after the engines answer")
+        assert "20 of 20 directed pairs green" in bed.fab("validate-overlay").ok().out
+
+
+def test_direct_routes_are_measured_first_and_modes_change_under_containers(tmp_path):
+    with routed.hosts(tmp_path) as bed:
+        for number, host in enumerate(bed.hosts, 1):
+            bed.do(host.name, f"ip address add fd00:94::{number}/64 dev eth0 nodad")
+        assert GREEN in bed.deploy("--ipv6").ok().out
+        swarms.run(bed, "host1", "app")
+
+        # As a cloud's check of the source address, which no rule of a firewall shows.
+        egress = "egress protocol ip u32 match ip src 10.211.0.0/16 action drop"
+        if (
+            bed.lab.host("host2")
+            .run(("sh", "-c", f"tc qdisc add dev eth0 clsact && tc filter add dev eth0 {egress}"))
+            .ok
+        ):
+            undo = "tc qdisc delete dev eth0 clsact"
+        else:
+            bed.do("host2", "iptables -t raw -A OUTPUT -o eth0 -s 10.211.0.0/16 -j DROP")
+            undo = "iptables -t raw -F OUTPUT"
+        refused = bed.deploy("--mode", "direct")
+        assert refused.status == 4
+        assert "packets between containers' addresses don't arrive from host2" in refused.said
+        bed.do("host2", undo)
+
+        ran = bed.deploy("--mode", "direct").ok()
+        assert GREEN in ran.out
+        assert "VXLAN" not in ran.out
+        assert "ow-vxlan" not in bed.do("host1", "ip link")
+        assert bed.deploy().out == NOTHING_TO_DO
+        assert "arrives in both directions" in bed.fab("trace", "app", ANCHORS[0]).ok().out
+        bed.fab("bench-overlay", "--seconds", "0.2").ok()
+        assert "through VXLAN" in bed.deploy("--mode", "vxlan").ok().out
+        assert pings(bed, "host1", ANCHORS[1], "app")
+
+
+def test_the_tunnel_carries_it_past_routers_and_fails_closed(tmp_path):
+    with routed.hosts(tmp_path, [CURRENT] * 3, behind_nat=2) as bed:
+        ran = bed.deploy("--encrypt", "--ipv6").ok()
+        assert "host2 and host3 go through host1" in ran.out
+        assert GREEN in ran.out
+        assert re.search(r"clear: 0 packets, [1-9]\d* encrypted", ran.out)
+        assert "ow-vxlan" not in bed.do("host1", "ip link")
+        assert bed.deploy().out == NOTHING_TO_DO
+        assert "arrives in both directions" in bed.fab("trace", *ANCHORS).ok().out
+        bed.fab("rotate-tunnel-keys").ok()
+        assert "can't move out of the tunnel" in bed.fab("leave-tunnel", "--yes").said
+
+        target = routed.address(bed, "host2", ANCHORS[0])
+        bed.do("host1", "systemctl stop overweave-tunnel")
+        assert not bed.lab.host("host1").run(("ip", "route", "get", target)).ok
+        bed.do("host1", "systemctl start overweave-tunnel")
+        bed.prove(GREEN, 120)
+        bed.fab("doctor").ok()
+        bed.fab("destroy-overlay", "--yes").ok()
+        assert bed.do("host1", "find /etc /var/lib -name '*overweave*'") == ""
+
+
+def test_hosts_with_only_ipv6_between_them(tmp_path):
+    with routed.hosts(tmp_path, [CURRENT] * 3) as bed:
+        wanted = bed.wanted()
+        for number, host in enumerate(bed.hosts, 1):
+            bed.do(host.name, f"ip address add fd00:94::{number}/64 dev eth0 nodad")
+            wanted["hosts"][host.name]["advertise"] = f"fd00:94::{number}"
+        bed.write(bed.inventory.name, wanted)
+        assert GREEN in bed.deploy("--ipv6").ok().out
+        assert " mtu 1430 " in bed.do("host1", "ip link show ow-bridge")
+
+
+def test_behind_ufw_and_firewalld_with_monitors(tmp_path):
+    with routed.hosts(tmp_path, [CURRENT] * 3, like=("ubuntu", "rhel", "debian")) as bed:
+        assert "tcp 9791" in bed.fab("preflight").out
+        assert GREEN in bed.deploy("--open-firewall", "--monitor").ok().out
+        bed.do("host1", "ufw reload")
+        bed.do("host2", "firewall-cmd --reload")
+        bed.prove(GREEN)
+        bed.fab("check").ok()
+        healthy = (
+            "sh",
+            "-c",
+            "python3 -c \"import urllib.request as r; print(r.urlopen('http://127.0.0.1:9789/metrics').read().decode())\"",
+        )
+        wait_for(
+            lambda: re.search(r"^overweave\w*_healthy\S* 1", bed.hosts[2].run(healthy).stdout, re.M),
+            60,
+            "a green monitor",
+        )
+        bed.fab("destroy-overlay", "--yes").ok()
+        assert bed.do("host2", "firewall-cmd --zone=trusted --list-sources").strip() == ""
+
+
+def test_containers_move_over_from_a_swarm(tmp_path):
+    with swarms.hosts_with(CURRENT, tmp_path) as bed:
+        bed.deploy().ok()
+        refused = bed.deploy("--ipv6")
+        assert (refused.status, "--backend routed" in refused.said) == (4, True)
+        new = ("--network", "new", "--subnet", "10.212.0.0/16")
+        assert GREEN in bed.deploy("--backend", "routed", *new).ok().out
+        for host in ("host1", "host2"):
+            swarms.run(bed, host, f"app-{host}")
+            bed.do(host, f"docker network connect new app-{host}")
+        for host in ("host1", "host2"):
+            bed.do(host, f"docker network disconnect overweave app-{host}")
+            assert pings(bed, "host1", "app-host2.new", "app-host1")
+        bed.fab("destroy-overlay", "--yes").ok()
+        assert bed.do("host1", "docker info -f '{{.Swarm.LocalNodeState}}'").strip() == "inactive"
+        assert GREEN in bed.fab("validate-overlay", "--network", "new").ok().out
+        for host in ("host1", "host2"):
+            bed.do(host, f"docker rm -f app-{host}")
+        bed.fab("destroy-overlay", "--yes", "--network", "new").ok()
+        assert bed.do("host1", "docker images -q; find /etc /var/lib -name '*overweave*'") == ""
