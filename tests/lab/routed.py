@@ -98,4 +98,4 @@ def serve_outside_names(bed, server, clients):
 
 
 def kernels(bed, names):
-    return {name: bed.do(name, f"({KERNEL}) 2> /dev/null") for name in names}
+    return {name: bed.do(name, f"(set +e; {KERNEL}) 2> /dev/null") for name in names}

@@ -154,7 +154,8 @@ def test_a_large_answer_comes_by_tcp(fleet):
 @pytest.mark.long
 def test_no_outside_name_fails_while_containers_come_and_go(fleet):
     for name in FLEET:
-        churn = f"while [ ! -e /run/enough ]; do docker run --rm --name t-churn {ON} {fleet.image} sleep 0.3; done"
+        once = f"docker run --rm --name t-churn {ON} {fleet.image} sleep 0.3"
+        churn = f"while [ ! -e /run/enough ]; do {once}; done"
         fleet.do(name, f"rm -f /run/enough; systemd-run --quiet sh -c {shlex.quote(churn)}")
         fleet.undo.append(lambda name=name: fleet.do(name, "touch /run/enough"))
     for name in FLEET:
