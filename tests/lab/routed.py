@@ -63,7 +63,7 @@ def hosts(folder, engines=ENGINES, **more):
     """A lab whose inventory asks for a routed network."""
     lab = fresh(f"r{SLOT}", hosts=len(engines), subnet=f"{LAN}.0/24", engines=engines, **more)
     with bed_of(lab, folder) as bed:
-        bed.write(bed.inventory.name, bed.wanted() | {"backend": "routed"})
+        bed.write(bed.inventory.name, bed.wanted() | {"backend": "routed", "store": {}})
         yield bed
 
 

@@ -6,10 +6,11 @@
 import os
 
 import pytest
+from tests.lab import routed
 from tests.lab.campaign.faults import FAULTS, HARMLESS
 from tests.lab.campaign.run import campaign, row, table
-from tests.lab.campaign.site import site_of
-from tests.lab.marks import on_both, on_current
+from tests.lab.campaign.site import ON_ONE_NETWORK, ROLES, site_of
+from tests.lab.marks import CURRENT, on_both, on_current
 
 pytestmark = pytest.mark.lab
 
@@ -28,10 +29,10 @@ SHORT = {
 }
 
 
-def judged(bed, faults):
+def judged(bed, faults, roles=ROLES):
     """The outcomes of the faults that broke something."""
     outcomes = []
-    with site_of(bed) as site:
+    with site_of(bed, roles) as site:
         for outcome in campaign(site, faults, SEED):
             outcomes.append(outcome)
             print(*row(outcome), sep=" | ", flush=True)
@@ -55,3 +56,13 @@ def test_the_whole_campaign(deployed):
     broke = judged(deployed, (*FAULTS, *HARMLESS))
     assert len(broke) >= 40
     assert sum(bool(one.named) for one in broke) >= 0.9 * len(broke)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_the_campaign_on_a_routed_network(tmp_path):
+    """With the port that the faults name."""
+    with routed.hosts(tmp_path, [CURRENT] * 3) as bed:
+        bed.write(bed.inventory.name, bed.wanted() | {"routed": {"port": 4789}})
+        bed.deploy().ok()
+        assert len(judged(bed, (*FAULTS, *HARMLESS), ON_ONE_NETWORK)) >= 25

@@ -104,7 +104,8 @@ def test_live_restore_and_equal_host_names(hosts):
     hosts.do("host1", setting % '"live-restore": true')
     for host in hosts.hosts:
         hosts.do(host.name, "hostname ubuntu; systemctl restart docker")
-    fix = findings(hosts, "preflight")["swarm.live-restore"]["fix"]
+    assert "auto: routed" in hosts.fab("backends").ok().out
+    fix = findings(hosts, "preflight", "--backend", "swarm")["swarm.live-restore"]["fix"]
     assert '"live-restore": false' in fix
     hosts.do("host1", setting % '"live-restore": false' + f"; {typed(fix, 'systemctl')}")
     assert GREEN in hosts.deploy().ok().out

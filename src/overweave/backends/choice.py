@@ -45,8 +45,8 @@ def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, s
         return ROUTED, f"{name} has a slice of it already"
     if any(network.routed for network in existing):
         return ROUTED, "its bridges are there already"
-    if (fleet.network.ipv6 or fleet.routed.mode) and not existing:
-        return ROUTED, f"no other backend has {'IPv6' if fleet.network.ipv6 else 'a mode'}"
+    if (fleet.network.ipv6 or fleet.routed.mode == "direct") and not existing:
+        return ROUTED, f"no other backend has {'IPv6' if fleet.network.ipv6 else 'direct routes'}"
     for name in fleet.names:
         if kind := placement.kind_known_to(hosts[name]):
             return kind, f"{name} uses a cluster store already"

@@ -19,6 +19,8 @@ from tests.lab.campaign.faults import CONTAINER, HOST, OVERLAY
 NETWORKS = FIRST, SECOND = "overweave", "campaign"
 ROLES = {"web": ((FIRST,), 8080), "db": ((SECOND,), 8081), "api": (NETWORKS, 8082)}
 """Each host has one container of each role, with these networks and this published port."""
+Roles = dict[str, tuple[tuple[str, ...], int]]
+ON_ONE_NETWORK = {role: ((FIRST,), port) for role, (_, port) in ROLES.items()}
 OUTSIDE_PORT = 8000
 """Each host serves HTTP here itself: it is the outside for the containers of the others."""
 LABEL, PID_FILE = "campaign", "/run/campaign.pid"
@@ -69,10 +71,10 @@ def each(work: Callable[[str], T], hosts: Iterable[str]) -> list[T]:
 
 
 class Site:
-    def __init__(self, bed: Bed, inventory: Path) -> None:
-        self.bed, self.inventory = bed, inventory
+    def __init__(self, bed: Bed, inventory: Path, roles: Roles) -> None:
+        self.bed, self.inventory, self.roles = bed, inventory, roles
         self.hosts = {host.name: str(host.address) for host in bed.hosts}
-        self.apps = [self._app(host, role) for host in self.hosts for role in ROLES]
+        self.apps = [self._app(host, role) for host in self.hosts for role in roles]
 
     def _app(self, host: str, role: str) -> App:
         name = f"{role}-{host}"
@@ -98,9 +100,9 @@ class Site:
         return App(
             name,
             host,
-            ROLES[role][1],
+            self.roles[role][1],
             pid,
-            {network: by_address[joined[network]["IPAddress"]] for network in ROLES[role][0]},
+            {network: by_address[joined[network]["IPAddress"]] for network in self.roles[role][0]},
             next(interface for interface in by_address.values() if interface.name == default["dev"]),
             default["gateway"],
             raw["ResolvConfPath"],
@@ -111,7 +113,7 @@ class Site:
         return json.loads(self.bed.do(host, f"nsenter --net={namespace} ip -json -details {words}"))
 
     def pick(self, chance: random.Random) -> Spot:
-        network = chance.choice(NETWORKS)
+        network = chance.choice(self.roles["api"][0])
         members = [app for app in self.apps if network in app.interfaces]
         app = chance.choice(members)
         peer = chance.choice([other for other in members if other.host != app.host])
@@ -180,18 +182,19 @@ class Site:
 
 
 @contextmanager
-def site_of(bed: Bed) -> Iterator[Site]:
+def site_of(bed: Bed, roles: Roles = ROLES) -> Iterator[Site]:
     """On a deployed bed, as long as the block lasts."""
     names = [host.name for host in bed.hosts]
-    inventory = bed.write("campaign.yml", bed.wanted() | {"networks": {SECOND: {"driver": "overlay"}}})
+    more = {SECOND: {"driver": "overlay"}} if SECOND in roles["api"][0] else {}
+    inventory = bed.write("campaign.yml", bed.wanted() | {"networks": more})
 
     def start(host: str) -> None:
         server, lines = f"sh -c {quote(SERVER)}", []
-        for role, ((first, *more), port) in ROLES.items():
+        for role, ((first, *others), port) in roles.items():
             name = f"{role}-{host}"
             options = f"--name {name} --label {LABEL} --network {first} -p {port}:80"
             lines.append(f"docker run -d {options} {bed.image} {server} {name} 80")
-            lines += (f"docker network connect {network} {name}" for network in more)
+            lines += (f"docker network connect {network} {name}" for network in others)
         # A container's busybox in the host's network. With --network host, Docker 20.10 may take another one.
         inside = f"nsenter -m -t $(docker inspect -f '{{{{.State.Pid}}}}' web-{host})"
         lines.append(f"{inside} {server} {host} {OUTSIDE_PORT} > /dev/null 2>&1 & echo $! > {PID_FILE}")
@@ -200,7 +203,7 @@ def site_of(bed: Bed) -> Iterator[Site]:
     try:
         bed.fab("apply-networks", "--yes", inventory=inventory).ok()
         each(start, names)
-        yield Site(bed, inventory)
+        yield Site(bed, inventory, roles)
     finally:
         end = f"kill $(cat {PID_FILE}) || :; rm -f {PID_FILE}"
         end += f"; docker ps -aqf label={LABEL} | xargs -r docker rm -f"

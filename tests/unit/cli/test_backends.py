@@ -11,6 +11,7 @@ OLD_ONES = "upgrade those engines, or make an overlay of the others alone"
 SETTING = (
     "turn live-restore off: `fab preflight --backend swarm` says how, or make an overlay of the others alone"
 )
+MEMBER = {"member": {"state": "active", "node": "n"}}
 
 
 @pytest.mark.parametrize(
@@ -18,9 +19,9 @@ SETTING = (
     [
         ((NEW, OLD), "no backend fits all hosts: host1 can't have consul", OLD_ONES),
         ((NEW, OLD, DEBIAN_12), "no backend fits all hosts: host1, host3 can't have consul", OLD_ONES),
-        ((DEBIAN_12, {"live_restore": True}), "no backend fits all hosts: host2 can't have swarm", SETTING),
+        ((MEMBER, {"live_restore": True}), "no backend fits all hosts: host2 can't have swarm", SETTING),
         (
-            ({"version": "29.0.1"}, {"version": "29.0.1", "firewall": "nftables"}),
+            (MEMBER, {"version": "29.0.1", "firewall": "nftables"}),
             "no backend fits all hosts: host2 can't have swarm",
             SETTING.replace("live-restore", "firewall-backend=nftables"),
         ),

@@ -59,7 +59,10 @@ def test_an_option_against_the_store_of_the_inventory_is_refused(tmp_path):
 def test_a_backend_that_there_is_not_is_refused(inventory, asked):
     with pytest.raises(UsageError) as caught:
         choice.fleet([], inventory, backend=asked)
-    assert str(caught.value) == f"--backend: there is no '{asked}'\n  -> take auto, consul, etcd or swarm"
+    assert (
+        str(caught.value)
+        == f"--backend: there is no '{asked}'\n  -> take auto, consul, etcd, routed or swarm"
+    )
     assert caught.value.exit_code == 2
 
 

@@ -24,6 +24,7 @@ from overweave.core.model import (
     Images,
     Monitor,
     Network,
+    Routed,
     Schedule,
     Store,
     Swarm,
@@ -58,7 +59,8 @@ def test_the_example_inventory_says_what_its_comments_say():
         tunnel=Tunnel(51820, IPv4Network("10.213.0.0/24")),
         monitor=Monitor(textfile="/var/lib/prometheus/node-exporter", decided=True),
         check=Check(accept=(Accept("egress.fleet", ("web1",), ("batch-*",), "they get no egress"),)),
-        network=Network("overweave", IPv4Network("10.211.0.0/16"), 1500, {}),
+        network=Network("overweave", IPv4Network("10.211.0.0/16"), 1500, {}, False),
+        routed=Routed("vxlan", 8472, 24),
         store=Store("consul", "hashicorp/consul:1.15.4", 8500, {"log_level": "warn"}, 3, decided=True),
         images=Images("busybox:1.36", {}),
         swarm=Swarm(3, 4789, IPv4Network("10.30.0.0/16"), False),
@@ -661,7 +663,7 @@ def test_a_network_of_a_swarm_can_be_encrypted():
     [
         (
             "backend: kubernetes",
-            "backend: input should be 'auto', 'consul', 'etcd' or 'swarm', not 'kubernetes'",
+            "backend: input should be 'auto', 'consul', 'etcd', 'routed' or 'swarm', not 'kubernetes'",
         ),
         (
             "{backend: swarm, store: {servers: 3}}",

@@ -223,11 +223,18 @@ def test_what_each_host_can_carry():
             dict.fromkeys(("consul", "etcd"), "Docker 26.1.5+dfsg1, without a cluster store"),
             "",
         ),
-        ("host2", "1.12.6", {"swarm": "Docker 1.12.6, without attachable networks"}, ""),
+        (
+            "host2",
+            "1.12.6",
+            {"swarm": "Docker 1.12.6, without attachable networks", "routed": "Docker 1.12.6, before 20.10"},
+            "",
+        ),
         (
             "host3",
             "no Docker",
-            dict.fromkeys(("consul", "etcd", "swarm"), "Docker is not installed: there is no dockerd"),
+            dict.fromkeys(
+                ("consul", "etcd", "swarm", "routed"), "Docker is not installed: there is no dockerd"
+            ),
             "",
         ),
     ]

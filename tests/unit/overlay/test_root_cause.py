@@ -54,7 +54,9 @@ def test_errors_come_from_the_lowest_layer_up_and_before_warnings():
 def test_every_check_has_a_layer_and_the_tables_name_only_checks_that_exist():
     folder = Path(overweave.__file__).parent
     source = "".join(
-        path.read_text() for part in ("preflight", "doctor") for path in folder.glob(f"**/{part}/*.py")
+        path.read_text()
+        for part in ("preflight/*", "doctor/*", "routed/*")
+        for path in folder.glob(f"**/{part}.py")
     )
     checks = set(re.findall(r'\b(?:error|warning|note|Finding)\(\s*"([a-z.-]+)"', source))
     listed = {check for names in layers.CHECKS.values() for check in names.split()}

@@ -215,6 +215,8 @@ def backends(result: Abilities) -> RenderableType:
     """One row per host, one column per backend, and what a deployment would choose."""
     advised = ["advisories"] if any(host.advisories for host in result.hosts) else []
     table = plain_table("host", "engine", CONSUL, ETCD, SWARM, ROUTED, "uses", *advised)
+    for column in table.columns:
+        column.overflow = "fold"
     shown, left = worst_first(result.hosts, lambda h: (-len(h.cannot), -len(h.advisories)))
     for host in shown:
         can = [

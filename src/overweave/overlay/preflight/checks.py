@@ -38,7 +38,7 @@ Check = Callable[[FleetFacts], Iterable[Finding]]
 CHECKS: tuple[Check, ...] = (
     migration.under_way,
     dead_engine.findings,
-    network.backend,
+    network.routed,
     addresses.advertised,
     tunnel.tools,
     tunnel.clones,

@@ -12,7 +12,7 @@ from overweave.overlay.occupied import refusals
 from overweave.remote.facts.fleet import FleetFacts
 
 
-def backend(facts: FleetFacts) -> Iterator[Finding]:
+def routed(facts: FleetFacts) -> Iterator[Finding]:
     """What only a routed network has, and a routed network that another backend would take over."""
     fleet = facts.fleet
     if not backend_of(fleet).overlay_driver:

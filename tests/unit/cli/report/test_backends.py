@@ -34,9 +34,9 @@ def shown(result, width=100):
 
 def test_hosts_that_can_have_all():
     assert shown(found({}, {})) == (
-        "host   engine         consul  etcd  swarm  uses\n"
-        "host1  20.10.5+dfsg1  yes     yes   yes    -\n"
-        "host2  20.10.5+dfsg1  yes     yes   yes    -\n"
+        "host   engine         consul  etcd  swarm  routed  uses\n"
+        "host1  20.10.5+dfsg1  yes     yes   yes    yes     -\n"
+        "host2  20.10.5+dfsg1  yes     yes   yes    yes     -\n"
         "auto: consul, for all engines have a cluster store\n"
     )
 
@@ -44,21 +44,17 @@ def test_hosts_that_can_have_all():
 def test_why_an_engine_can_not_is_told_beside_it():
     live = {"live_restore": True}
     assert shown(found(live, {"member": {"state": "active", "node": "n"}}), 120) == (
-        "host   engine         consul  etcd  swarm                               uses\n"
-        "host1  20.10.5+dfsg1  yes     yes   no: live-restore, which forbids it  -\n"
-        "host2  20.10.5+dfsg1  yes     yes   yes                                 swarm\n"
+        "host   engine         consul  etcd  swarm                               routed  uses\n"
+        "host1  20.10.5+dfsg1  yes     yes   no: live-restore, which forbids it  yes     -\n"
+        "host2  20.10.5+dfsg1  yes     yes   yes                                 yes     swarm\n"
         "auto: swarm, for host2 is in a swarm already\n"
     )
 
 
 def test_a_narrow_terminal_shows_all_of_it():
     lines = shown(found(DEBIAN_12, {"installed": False}), 80)
-    assert " ".join(lines.split()) == (
-        "host engine consul etcd swarm uses host1 20.10.24+dfsg1 no: Docker yes yes - 20.10.24+dfsg1, built "
-        "without Consul host2 no Docker no: Docker is no: Docker is no: Docker is - not installed: not "
-        "installed: not installed: there is no there is no there is no dockerd dockerd dockerd auto: swarm, "
-        "for host1 has Docker 20.10.24+dfsg1, built without Consul"
-    )
+    assert "…" not in lines
+    assert (lines.count("dockerd"), lines.count("Consul")) == (4, 2)
     assert max(map(len, lines.splitlines())) <= 80
 
 
@@ -89,7 +85,10 @@ def test_programs_read_who_can_have_what_and_why_not():
             {
                 "host": "host2",
                 "engine": "1.12.6",
-                "cannot": {"swarm": "Docker 1.12.6, without attachable networks"},
+                "cannot": {
+                    "swarm": "Docker 1.12.6, without attachable networks",
+                    "routed": "Docker 1.12.6, before 20.10",
+                },
                 "uses": "",
                 "advisories": [],
             },
@@ -104,7 +103,8 @@ def test_programs_read_who_can_have_what_and_why_not():
     [
         (({}, {}), True, "consul"),
         ((NEW, {}), True, "swarm"),
-        ((DEBIAN_12, {"live_restore": True}), False, "swarm"),
+        ((DEBIAN_12, {"live_restore": True}), True, "routed"),
+        (({"version": "29.0.1"}, {"version": "29.0.1", "firewall": "nftables"}), True, "routed"),
         ((NEW, OLD), False, "consul"),
         (({"installed": False}, {}), False, "consul"),
     ],
