@@ -26,6 +26,7 @@ nav:
       - containers.md
       - inventories.md
       - backends.md
+      - routed.md
   - Operate:
       - hosts.md
       - swarm.md

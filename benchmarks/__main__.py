@@ -25,6 +25,7 @@ from .tools import (
     FAB,
     OVERWEAVE,
     ROOT,
+    ROUTED,
     TOOLS,
     ansible_folder,
     commit_of,
@@ -32,7 +33,7 @@ from .tools import (
     tools_for,
 )
 
-MODES = ("startup", "growth", "check", "monitor", "churn")
+MODES = ("startup", "growth", "check", "monitor", "churn", "routed")
 CURVE = "3,10,25,50"
 PICTURE = ROOT / "docs/speed.svg"
 ABOUT = """\
@@ -57,6 +58,7 @@ Each with a --help of its own:
   scripts/bench check                           how long `check` takes, and how that grows with containers
   scripts/bench monitor                         the monitor's CPU time and memory, and how soon it is red
   scripts/bench churn                           false alarms while containers start and stop
+  scripts/bench routed                          names, the agent, throughput and boot of a routed network
 """
 
 
@@ -71,8 +73,8 @@ def numbers(text: str) -> tuple[int, ...]:
 def chosen(text: str) -> tuple[str, ...]:
     """Tools by name. Raises `argparse.ArgumentTypeError`."""
     found = tuple(text.split(","))
-    if not set(found) <= {*TOOLS, ENCRYPTED}:
-        raise argparse.ArgumentTypeError(f"'{text}': there are {', '.join(TOOLS)}, {ENCRYPTED}")
+    if not set(found) <= {*TOOLS, ENCRYPTED, ROUTED}:
+        raise argparse.ArgumentTypeError(f"'{text}': there are {', '.join(TOOLS)}, {ENCRYPTED}, {ROUTED}")
     return found
 
 
@@ -93,7 +95,7 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
     others.add_argument(
         "--tools",
         type=chosen,
-        help=f"default: those of {','.join(TOOLS)} that fit the engine; also: {ENCRYPTED}",
+        help=f"default: those of {','.join(TOOLS)} that fit the engine; also: {ENCRYPTED}, {ROUTED}",
     )
     others.add_argument(
         "--against", type=revision, metavar="REVISION", help="compare with this revision of Overweave"
@@ -124,7 +126,7 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
             parser.error("--against does not go with --soak, --curve or --inventory")
         wanted.tools = (BEFORE, OVERWEAVE)
     wanted.tools = wanted.tools or tools_for(wanted.engine)
-    if unfit := {*wanted.tools} - {*tools_for(wanted.engine), ENCRYPTED, BEFORE}:
+    if unfit := {*wanted.tools} - {*tools_for(wanted.engine), ENCRYPTED, ROUTED, BEFORE}:
         parser.error(f"--engine {wanted.engine} does not go with {', '.join(sorted(unfit))}")
     if wanted.soak and wanted.engine != DEFAULT:
         parser.error("--engine does not go with --soak")

@@ -8,7 +8,7 @@ from statistics import median
 from overweave.lab.recipe import DEFAULT
 
 from .deployments import AGAIN, DEPLOY, GOSSIP, MEMORY, PROOF, UNITS, Series, ratio
-from .tools import ANSIBLE, ENCRYPTED, OVERWEAVE, SAME_STORE, SCRIPT, SWARM_ENGINES
+from .tools import ANSIBLE, ENCRYPTED, OVERWEAVE, ROUTED, SAME_STORE, SCRIPT, SWARM_ENGINES
 
 RUNS_FOR_A_TAIL = 5
 
@@ -41,7 +41,17 @@ def conclude(*reached: Target) -> int:
 
 def targets(series: Series) -> list[Target]:
     """Those that are for a fleet of this size, with this engine and this delay."""
-    return [*_medians(series), *_tail(series)]
+    return [*_medians(series), *_tail(series), *_routed(series)]
+
+
+def _routed(series: Series) -> list[Target]:
+    routed, swarm = series.median(ROUTED, DEPLOY), series.median(OVERWEAVE, DEPLOY)
+    limit = {3: 0.7, 25: 0.5}.get(series.hosts)
+    return (
+        [Target("routed, against the swarm", limit, "x", routed / swarm)]
+        if routed and swarm and limit
+        else []
+    )
 
 
 def _tail(series: Series) -> list[Target]:

@@ -25,6 +25,8 @@ SCRIPTS = (SCRIPT, SAME_STORE)
 TOOLS = (OVERWEAVE, *SCRIPTS, ANSIBLE)
 ENCRYPTED = "encrypted"
 """Overweave with its tunnel, on hosts that lack WireGuard. Measured only if it is asked for."""
+ROUTED = "routed"
+"""Overweave with the routed backend. Also measured only if it is asked for."""
 BEFORE = "before"
 """Overweave at another revision."""
 ANSIBLE_VERSION = "12"
@@ -70,6 +72,8 @@ def deploy(
     """What makes the network with a tool. ``inventory`` is the lab's file; files go beside it."""
     if tool in (OVERWEAVE, BEFORE):
         return fab("deploy-overlay", inventory, checkout=checkout)
+    if tool == ROUTED:
+        return fab("deploy-overlay", inventory, "--backend", "routed")
     if tool == ENCRYPTED:
         return fab("deploy-overlay", inventory, "--encrypt")
     probe = _image(fleet, "busybox", fleet.images.probe)

@@ -97,7 +97,7 @@ def journal(host: LabHost, since: float) -> list[tuple[float, str]]:
 
 @dataclass(frozen=True)
 class Usage:
-    """A monitor's processor time so far, and its resident memory: now, and at its peak."""
+    """A unit's processor time so far, and its resident memory: now, and at its peak."""
 
     pid: int
     seconds: float
@@ -105,8 +105,8 @@ class Usage:
     peak_megabytes: float
 
 
-def usage(host: LabHost) -> Usage:
-    pid = int(must(host, "systemctl", "show", "--property=MainPID", "--value", UNIT))
+def usage(host: LabHost, unit: str = UNIT) -> Usage:
+    pid = int(must(host, "systemctl", "show", "--property=MainPID", "--value", unit))
     ticks = must(host, "cat", f"/proc/{pid}/stat").rpartition(")")[2].split()[11:15]
     status = dict(line.split(":", 1) for line in must(host, "cat", f"/proc/{pid}/status").splitlines())
     now, peak = (int(status[key].split()[0]) * 1024 / 1e6 for key in ("VmRSS", "VmHWM"))

@@ -20,8 +20,6 @@ FLEET = ("host1", "host2", "host3")
 THREE = ("-H", ",".join(FLEET))
 ON = "--network overweave"
 AGENT = "overweave-routed"
-# Says who calls, at port 80.
-WHO = "nc -lk -p 80 -e sh -c 'netstat -tn | grep :80.*ESTABLISHED'"
 FORGER = """\
 import os, socket, sys
 with socket.create_connection((sys.argv[1], 9791), 5) as sock:
@@ -91,7 +89,7 @@ def test_names_follow_the_containers_of_all_hosts(fleet):
 
 
 def test_containers_see_real_addresses_and_only_the_fleet_reaches_them(fleet):
-    fleet.do("host3", f"docker run -d --name t-who {ON} -p 8080:80 {fleet.image} {WHO}")
+    fleet.do("host3", f"docker run -d --name t-who {ON} -p 8080:80 {fleet.image} httpd -f -v")
     swarms.run(fleet, "host1", "t-client")
     who, client, outside = (
         address(fleet, "host3", "t-who"),
@@ -99,10 +97,11 @@ def test_containers_see_real_addresses_and_only_the_fleet_reaches_them(fleet):
         fleet.hosts[3].address,
     )
     resolves(fleet, "host1", "t-who", [who])
-    assert f"{client}:" in fleet.do("host1", "docker exec t-client nc t-who 80")
+    assert "404" in fleet.do("host1", f"docker exec t-client wget -O- http://{who} 2>&1 || :")
     assert pings(fleet, "host2", who)
     assert pings(fleet, "host1", outside, "t-client")
-    assert f"{outside}:" in fleet.do("host4", f"bash -c 'cat < /dev/tcp/{fleet.hosts[2].address}/8080'")
+    fleet.do("host4", f"curl -s {fleet.hosts[2].address}:8080")
+    assert all(f"{caller}]:" in fleet.do("host3", "docker logs t-who 2>&1") for caller in (client, outside))
     assert "the packet arrives in both directions" in fleet.fab("trace", "t-client", "t-who", *THREE).ok().out
     assert json.loads(fleet.fab("check", "--json", "-", *THREE).ok().out)["healthy"]
 

@@ -7,7 +7,7 @@ import time
 
 import pytest
 from tests.lab import drill, routed, swarms
-from tests.lab.bed import GREEN, NOTHING_TO_DO
+from tests.lab.bed import GREEN, NOTHING_TO_DO, differences
 from tests.lab.marks import CURRENT
 from tests.lab.routed import pings
 
@@ -145,3 +145,46 @@ def test_containers_move_over_from_a_swarm(tmp_path):
             bed.do(host, f"docker rm -f app-{host}")
         bed.fab("destroy-overlay", "--yes", "--network", "new").ok()
         assert bed.do("host1", "docker images -q; find /etc /var/lib -name '*overweave*'") == ""
+
+
+def test_a_failure_is_rolled_back_on_new_hosts_and_on_the_others(tmp_path):
+    with routed.hosts(tmp_path) as bed:
+        bed.do("host3", "ip link add ow-bridge type veth peer name other")
+        names = [host.name for host in bed.hosts]
+        before, kernels = bed.state(), routed.kernels(bed, names)
+        assert "changes rolled back on host1, host2, host3" in bed.deploy().err
+        assert (differences(before, bed.state()), routed.kernels(bed, names)) == ([], kernels)
+
+        bed.deploy("-H", "host1,host2").ok()
+        kernels = routed.kernels(bed, names)
+        assert "changes rolled back" in bed.fab("add-host", "host3", "--yes").err
+        wait_for(lambda: routed.kernels(bed, names) == kernels, 30, "the former routes")
+        bed.fab("check", "-H", "host1,host2").ok()
+
+
+def test_day_two(tmp_path):
+    with routed.hosts(tmp_path, [CURRENT] * 3) as bed:
+        bed.deploy().ok()
+        swarms.run(bed, "host1", "app", ALWAYS)
+        assert GREEN in bed.fab("restart-engines", "--yes").ok().out
+
+        wanted = bed.wanted()
+        bed.do("host2", f"ip address add {routed.LAN}.99/24 dev eth0")
+        wanted["hosts"]["host2"]["advertise"] = f"{routed.LAN}.99"
+        bed.write(bed.inventory.name, wanted)
+        assert GREEN in bed.fab("replace-address", "host2", "--yes").ok().out
+        assert f"{routed.LAN}.99" in bed.do("host1", "bridge fdb show dev ow-vxlan")
+
+        assert "is not dead" in bed.fab("remove-host", "host3", "--dead", "--yes").said
+        drill.off([bed.lab.host("host3")])
+        bed.fab("remove-host", "host3", "--dead", "--yes").ok()
+        assert "1 kept for dead hosts" in bed.fab("status", "-H", "host1,host2").ok().out
+        drill.on([bed.lab.host("host3")])
+        assert "10.211.3.0/24" in bed.fab("add-host", "host3", "--yes").ok().out
+
+        assert "--replace-network" in bed.deploy("--ipv6").said
+        bed.do("host1", "docker rm -f app")
+        assert GREEN in bed.deploy("--ipv6", "--subnet", "10.212.0.0/20", "--replace-network").ok().out
+        assert "10.211." not in routed.kernels(bed, ["host1"])["host1"]
+        drill.off([bed.lab.host("host3")])
+        bed.fab("destroy-overlay", "--yes", "--dead", "host3").ok()

@@ -25,8 +25,11 @@ def hosts(tmp_path):
         yield bed
 
 
-def findings(bed, task="doctor"):
-    return {finding["check"]: finding for finding in json.loads(bed.fab(task, "--json", "-").out)["findings"]}
+def findings(bed, task="doctor", *options):
+    return {
+        finding["check"]: finding
+        for finding in json.loads(bed.fab(task, *options, "--json", "-").out)["findings"]
+    }
 
 
 def typed(text, start):

@@ -203,6 +203,12 @@ RULES = (
     ),
     Rule(
         "names",
+        {signs.ROUTED, "+icmp", "-dns"},
+        seen="packets pass, the name does not resolve",
+        fix="`fab doctor` checks the agents; the firewall of {a} must accept port 5354 from ow-bridge",
+    ),
+    Rule(
+        "names",
         {"+icmp", "-dns"},
         seen="packets pass, the name does not resolve",
         fix="`fab status` shows whether the store is reachable from {a}; `fab doctor` checks the endpoints",

@@ -26,6 +26,8 @@ DEVICE_DOWN = "device down"
 """The vxlan device of one of the two hosts is down, and its neighbour entries are gone."""
 UNDERLAY_DEAD = "underlay dead"
 """Nothing that was sent between the two hosts arrived."""
+ROUTED = "routed"
+"""The network is a routed one, so agents serve its names."""
 IN_TUNNEL = "in tunnel"
 """The underlay is the tunnel, so the hosts' own interfaces see only its port."""
 
@@ -52,6 +54,7 @@ class Context:
     vxlan: int = VXLAN_PORT
     foreign: bool = False
     tunnel: int = 0
+    routed: bool = False
 
 
 def of_pair(pair: Pair, matrix: Matrix, context: Context) -> frozenset[str]:
@@ -74,6 +77,8 @@ def of_pair(pair: Pair, matrix: Matrix, context: Context) -> frozenset[str]:
         signs.add(NO_NEIGHBOUR)
     if {a, b} & context.down:
         signs.add(DEVICE_DOWN)
+    if context.routed:
+        signs.add(ROUTED)
     if context.tunnel:
         signs.add(IN_TUNNEL)
     for check, verdict in pair.underlay.items():
