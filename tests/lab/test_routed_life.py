@@ -131,7 +131,7 @@ def test_containers_move_over_from_a_swarm(tmp_path):
         refused = bed.deploy("--ipv6")
         assert (refused.status, "--backend routed" in refused.said) == (4, True)
         new = ("--network", "new", "--subnet", "10.212.0.0/16")
-        assert GREEN in bed.deploy("--backend", "routed", *new).ok().out
+        assert "6 of 6 directed pairs green on new" in bed.deploy("--backend", "routed", *new).ok().out
         for host in ("host1", "host2"):
             swarms.run(bed, host, f"app-{host}")
             bed.do(host, f"docker network connect new app-{host}")
@@ -140,7 +140,7 @@ def test_containers_move_over_from_a_swarm(tmp_path):
             assert pings(bed, "host1", "app-host2.new", "app-host1")
         bed.fab("destroy-overlay", "--yes").ok()
         assert bed.do("host1", "docker info -f '{{.Swarm.LocalNodeState}}'").strip() == "inactive"
-        assert GREEN in bed.fab("validate-overlay", "--network", "new").ok().out
+        assert "6 of 6 directed" in bed.fab("validate-overlay", "--network", "new").ok().out
         for host in ("host1", "host2"):
             bed.do(host, f"docker rm -f app-{host}")
         bed.fab("destroy-overlay", "--yes", "--network", "new").ok()
@@ -166,7 +166,7 @@ def test_day_two(tmp_path):
     with routed.hosts(tmp_path, [CURRENT] * 3) as bed:
         bed.deploy().ok()
         swarms.run(bed, "host1", "app", ALWAYS)
-        assert GREEN in bed.fab("restart-engines", "--yes").ok().out
+        assert GREEN in bed.fab("runbook.rolling-engine-restart", "--yes").ok().out
 
         wanted = bed.wanted()
         bed.do("host2", f"ip address add {routed.LAN}.99/24 dev eth0")

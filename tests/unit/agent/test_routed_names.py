@@ -96,7 +96,7 @@ def test_any_list_is_refused_or_has_only_addresses_of_the_slice(value):
     with contextlib.suppress(ValueError):
         containers = parse_containers(json.dumps(value).encode(), SLICES)
         assert {address for one in containers for address in one.addresses} <= {"10.211.2.7"}
-    with pytest.raises(ValueError, match="."):
+    with pytest.raises(ValueError, match="not the settings"):
         parse_config(json.dumps(value))
 
 
