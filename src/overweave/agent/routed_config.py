@@ -95,6 +95,8 @@ def parse_config(text: str | bytes) -> Config:
         valid = all(type(word) is str for word in words) and all(type(number) is int for number in numbers)
         for member in (*config.members, *config.retired):
             ip_address(member.address), ip_address(member.address6 or "::")
+            # Other hosts get these addresses, and Python takes any text for the zone of one.
+            valid &= "%" not in member.address + member.address6
             valid &= type(member.name) is str and config.slices(member.number)[0].overlaps(whole)
         if valid and config.mode in (VXLAN, DIRECT, TUNNEL) and config.own:
             return config

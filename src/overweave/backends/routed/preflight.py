@@ -6,6 +6,7 @@ import secrets
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
+from shlex import quote
 
 from overweave.agent.routed_config import DIRECT, Member
 from overweave.core.command import query_script
@@ -87,7 +88,7 @@ def members(facts: FleetFacts) -> Iterator[Finding]:
         yield error(
             "network.members",
             f"the network changes, and {some(member.name for member in others)} would not learn of that",
-            fix=f"name all of its hosts; if one is gone: `fab remove-host {others[0].name} --dead`",
+            fix=f"name all hosts; if one is gone: `fab remove-host {quote(others[0].name)} --dead`",
         )
     yield from _direct_links(plan) if facts.fleet.routed.mode == DIRECT else ()
     yield from facts.measured_by_backend

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from shlex import quote
 
 from overweave.agent.routed_config import PEER_PORT, Config, Member
 from overweave.core.errors import Refused, refuse
@@ -126,7 +127,7 @@ def _without(members: Collection[Member], gone: Member) -> tuple[Member, ...]:
 def _not_told(other: Member) -> Refused:
     return Refused(
         f"{other.name} at {other.address} would keep its route to the host that leaves",
-        hint=f"name it, too; if it is gone for good: `fab remove-host {other.name} --dead`",
+        hint=f"name it, too; if it is gone for good: `fab remove-host {quote(other.name)} --dead`",
     )
 
 

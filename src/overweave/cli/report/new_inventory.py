@@ -135,7 +135,7 @@ def _mark(key: str, asked: bool, chosen: bool, role: str) -> Iterator[str]:
 
 
 def _backend(wanted: Fleet, abilities: Abilities) -> str:
-    others = "consul, etcd or swarm decide it; "
+    others = "or a backend's name to decide; "
     fits = "" if abilities.fits else "; NOT all hosts can have that: see above"
     if wanted.backend != "auto":
         return f"as it was given{fits}"

@@ -51,6 +51,8 @@ class NetworkChanges:
         hosts = _hosts_to_change(network, existing, self.facts)
         if not hosts and network.everywhere:
             hint = "`fab deploy-overlay` gives them a cluster store or a swarm first"
+            if not backend_of(self.facts.fleet).overlay_driver:
+                hint = "the routed backend has only its own network: remove this one from `networks:`"
             self.refused.append(Refused(f"no engine here can create the overlay {network.name}", hint=hint))
         for host in hosts:
             spec, scope = body(network, host, self.facts), scope_of(network, self.facts.fleet)

@@ -38,7 +38,7 @@ hosts:
     # zone: rack1             # hosts of one zone fail together, and servers are spread over zones: no host
                               # knows its own
 
-backend: auto                 # consul, etcd or swarm decide it; auto takes consul here: all engines have a
+backend: auto                 # or a backend's name to decide; auto takes consul here: all engines have a
                               # cluster store
 
 network:
