@@ -170,11 +170,14 @@ def test_no_write_is_lost_while_agents_die_rules_go_and_a_host_comes(fleet):
             fleet.do(name, f"systemctl kill -s KILL {AGENT}")
         counter.wait()
         for name in FLEET:
-            fleet.do(name, "iptables-save | iptables-restore; nft delete table inet overweave_names")
+            fleet.do(name, "iptables-save | iptables-restore")
         counter.wait()
         assert "12 of 12 directed pairs green" in fleet.fab("add-host", "host4", "--yes").ok().out
         assert GREEN in fleet.fab("remove-host", "host4", "--yes").ok().out
         counter.wait()
-        figures = counter.figures(since)
-    print(figures)
-    assert (figures.lost, figures.unanswered) == (0, 0)
+        assert counter.figures(since).unanswered == 0
+        # Names fail until the agent has written this again.
+        for name in FLEET:
+            fleet.do(name, "nft delete table inet overweave_names")
+        counter.wait()
+        assert counter.figures(since).lost == 0

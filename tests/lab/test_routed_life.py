@@ -10,11 +10,13 @@ from tests.lab import drill, routed, swarms
 from tests.lab.bed import GREEN, NOTHING_TO_DO, differences
 from tests.lab.marks import CURRENT
 from tests.lab.routed import pings
+from tests.lab.test_forward import connect, forwarding, hostname
 
 from overweave.lab.waiting import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
-ALWAYS = "--network overweave --restart always"
+ON = "--network overweave"
+ALWAYS = f"{ON} --restart always"
 ANCHORS = [f"overweave-anchor-overweave-host{number}" for number in (2, 3)]
 
 
@@ -128,10 +130,13 @@ def test_behind_ufw_and_firewalld_with_monitors(tmp_path):
 def test_containers_move_over_from_a_swarm(tmp_path):
     with swarms.hosts_with(CURRENT, tmp_path) as bed:
         bed.deploy().ok()
+        assert "is an overlay, and keeps its backend" in bed.deploy("--backend", "routed").said
         refused = bed.deploy("--ipv6")
         assert (refused.status, "--backend routed" in refused.said) == (4, True)
         new = ("--network", "new", "--subnet", "10.212.0.0/16")
         assert "6 of 6 directed pairs green on new" in bed.deploy("--backend", "routed", *new).ok().out
+        assert "is routed" in bed.fab("destroy-overlay", "--yes", "--network", "new").said
+        bed.write(bed.inventory.name, bed.wanted() | {"backend": "auto"})
         for host in ("host1", "host2"):
             swarms.run(bed, host, f"app-{host}")
             bed.do(host, f"docker network connect new app-{host}")
@@ -166,13 +171,22 @@ def test_day_two(tmp_path):
     with routed.hosts(tmp_path, [CURRENT] * 3) as bed:
         bed.deploy().ok()
         swarms.run(bed, "host1", "app", ALWAYS)
+        for host in ("host2", "host3"):
+            bed.do(
+                host,
+                f"docker run -d --name shop-{host} --network-alias shop {ON} {bed.image} httpd -f -h /etc",
+            )
+        with forwarding(bed, "shop:80") as (_, forward):
+            assert hostname(connect(forward))
+        for host in ("host2", "host3"):
+            bed.do(host, f"docker rm -f shop-{host}")
         assert GREEN in bed.fab("runbook.rolling-engine-restart", "--yes").ok().out
 
         wanted = bed.wanted()
         bed.do("host2", f"ip address add {routed.LAN}.99/24 dev eth0")
         wanted["hosts"]["host2"]["advertise"] = f"{routed.LAN}.99"
         bed.write(bed.inventory.name, wanted)
-        assert GREEN in bed.fab("replace-address", "host2", "--yes").ok().out
+        assert GREEN in bed.deploy().ok().out
         assert f"{routed.LAN}.99" in bed.do("host1", "bridge fdb show dev ow-vxlan")
 
         assert "is not dead" in bed.fab("remove-host", "host3", "--dead", "--yes").said

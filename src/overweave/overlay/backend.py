@@ -259,7 +259,21 @@ def with_backend(fleet: Fleet, hosts: Mapping[str, HostFacts], progress: Progres
     """The fleet with the backend that ``auto`` stands for, and with its hosts' roles."""
     if fleet.backend == AUTO:
         fleet = resolve_name(CHOICE)(fleet, hosts, progress)
+    _refuse_other_kind(fleet, hosts)
     return backend_of(fleet).assign_roles(fleet, hosts)
+
+
+def _refuse_other_kind(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> None:
+    """No task may take a routed network for an overlay of Docker's, or the other way round."""
+    name, overlay_driver = fleet.network.name, backend_of(fleet).overlay_driver
+    for host in hosts.values():
+        is_overlay = (network := host.network(name)) is not None and network.driver == "overlay"
+        if host.routed.is_of(name) if overlay_driver else is_overlay:
+            raise Refused(
+                f"network {name} is {'routed' if overlay_driver else 'an overlay'}, and keeps its backend",
+                host=host.name,
+                hint="name no backend; or deploy another --network with its own --subnet beside it",
+            )
 
 
 def no_store(fleet: Fleet) -> Refused:

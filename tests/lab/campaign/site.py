@@ -142,6 +142,7 @@ class Site:
             "mac": own.mac,
             "mtu": own.mtu,
             "outward": app.outward.name,
+            "outward_mtu": app.outward.mtu,
             "outer": app.outward.address.ip,
             "port": app.port,
             "resolv_conf": app.resolv_conf,

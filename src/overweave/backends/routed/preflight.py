@@ -66,10 +66,6 @@ def hosts(facts: FleetFacts) -> Iterator[Finding]:
             seen = f"it has the routed network {config.network}, and a host can have only one"
             fix = f"use that with --network, or `fab destroy-overlay --network {config.network}` first"
             yield error("network.attributes", seen, fix=fix, host=name)
-        if (existing := host.network(network)) and existing.driver == "overlay":
-            seen = f"network {network} is an overlay of Docker's, which can't become a routed one"
-            fix = "give the routed one another --network and --subnet; containers can be on both"
-            yield error("network.attributes", seen, fix=fix, host=name)
         if facts.fleet.tunnel and is_in_overlay(host):
             seen = "its engine has a swarm or a cluster store, and a tunnel carries only one network"
             yield error(

@@ -29,7 +29,7 @@ def make_plan(session: Session, facts: FleetFacts, name: str) -> Plan:
     if not facts.fleet.in_swarm:
         raise Refused(
             "these hosts are not in a swarm",
-            hint="with a cluster store, `fab deploy-overlay` gives an engine its new address",
+            hint="without a swarm, `fab deploy-overlay` gives a host its new address",
         )
     manager_of(facts)
     host = facts.hosts[name]

@@ -48,11 +48,6 @@ def gather_site(session: Session) -> Site:
     """Like `gather_facts` for a fleet with a store, whichever hosts have already moved."""
     session.continue_with(replace(session.fleet, backend=CONSUL))
     facts = gather_facts(session)
-    if any(host.routed.is_of(facts.fleet.network.name) for host in facts.hosts.values()):
-        raise Refused(
-            "a routed network does not migrate",
-            hint="deploy the other backend with another --network and --subnet; containers can be on both",
-        )
     state = session.each(
         session.fleet.names,
         lambda name: facts_of_move.gather_migration(session.hosts[name], facts.hosts[name]),

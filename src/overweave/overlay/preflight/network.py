@@ -13,7 +13,7 @@ from overweave.remote.facts.fleet import FleetFacts
 
 
 def routed(facts: FleetFacts) -> Iterator[Finding]:
-    """What only a routed network has, and a routed network that another backend would take over."""
+    """What only a routed network has."""
     fleet = facts.fleet
     if not backend_of(fleet).overlay_driver:
         return
@@ -22,11 +22,6 @@ def routed(facts: FleetFacts) -> Iterator[Finding]:
         yield error("network.ipv6", "Docker's overlay driver carries no IPv6 (moby#24379)", fix=fix)
     if fleet.routed.mode == "direct":
         yield error("network.mode", "Docker's overlay driver has no direct routes", fix=fix)
-    for name in (name for name in fleet.names if facts.hosts[name].routed.is_of(fleet.network.name)):
-        seen = f"network {fleet.network.name} is a routed one"
-        yield error(
-            "network.attributes", seen, fix="leave the backend out, or choose another --network", host=name
-        )
 
 
 def attributes(facts: FleetFacts) -> Iterator[Finding]:
