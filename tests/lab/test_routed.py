@@ -142,6 +142,15 @@ def test_forged_messages_change_nothing(fleet):
 
 
 @pytest.mark.long
+def test_the_replicas_of_a_compose_service_resolve_on_other_hosts(fleet):
+    service = {"image": fleet.image, "command": "sleep 9999", "stop_signal": "KILL", "scale": 2}
+    file = {"services": {"api": service}, "networks": {"default": {"name": "overweave", "external": True}}}
+    fleet.do("host3", f"echo {shlex.quote(json.dumps(file))} | docker compose -p t -f - up -d")
+    for host in ("host1", "host2"):
+        resolves(fleet, host, "api", [address(fleet, "host3", f"t-api-{number}") for number in (1, 2)])
+
+
+@pytest.mark.long
 def test_a_large_answer_comes_by_tcp(fleet):
     run = f"docker run -d --name t-$n {ON} --network-alias many --stop-signal KILL {fleet.image} sleep 9999"
     fleet.do("host2", f"for n in $(seq 32); do {run}; done")

@@ -66,7 +66,7 @@ LINKS = (
     link("MTU below the overlay's", CONTAINER, "$interface", "mtu 1200", "mtu $mtu", "(?i:mtu).*1200"),
     link("VXLAN device down", OVERLAY, "$vxlan", "down", "up", "(?i:vxlan.*down)"),
     link("small MTU of the veth", OVERLAY, "$veth", "mtu 1280", "mtu $mtu", "(?i:mtu).*1280"),
-    link("small MTU of the uplink", HOST, "$uplink", "mtu 1400", "mtu $outward_mtu", "(?i:mtu).*1400"),
+    link("small MTU of the uplink", HOST, "$uplink", "mtu 1400", "mtu 1500", "(?i:mtu).*1400"),
     link(
         "small MTU of the gateway's veth",
         HOST,
