@@ -184,7 +184,8 @@ def test_no_write_is_lost_while_agents_die_rules_go_and_a_host_comes(fleet):
         assert "12 of 12 directed pairs green" in fleet.fab("add-host", "host4", "--yes").ok().out
         assert GREEN in fleet.fab("remove-host", "host4", "--yes").ok().out
         counter.wait()
-        assert counter.figures(since).unanswered == 0
+        # A client that connects anew needs the name, which nobody serves while the agent is dead.
+        assert counter.figures(since, of="kept").unanswered == 0
         # Names fail until the agent has written this again.
         for name in FLEET:
             fleet.do(name, "nft delete table inet overweave_names")

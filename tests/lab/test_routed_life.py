@@ -129,6 +129,8 @@ def test_behind_ufw_and_firewalld_with_monitors(tmp_path):
 
 def test_containers_move_over_from_a_swarm(tmp_path):
     with swarms.hosts_with(CURRENT, tmp_path) as bed:
+        left = "docker images -q; find /etc /var/lib -name '*overweave*'"
+        before = bed.do("host1", left)
         bed.deploy().ok()
         assert "is an overlay, and keeps its backend" in bed.deploy("--backend", "routed").said
         refused = bed.deploy("--ipv6")
@@ -149,7 +151,7 @@ def test_containers_move_over_from_a_swarm(tmp_path):
         for host in ("host1", "host2"):
             bed.do(host, f"docker rm -f app-{host}")
         bed.fab("destroy-overlay", "--yes", "--network", "new").ok()
-        assert bed.do("host1", "docker images -q; find /etc /var/lib -name '*overweave*'") == ""
+        assert bed.do("host1", left) == before
 
 
 def test_a_failure_is_rolled_back_on_new_hosts_and_on_the_others(tmp_path):
