@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import time
 
 import pytest
@@ -12,6 +13,7 @@ from tests.lab.marks import CURRENT
 from tests.lab.routed import pings
 from tests.lab.test_forward import connect, forwarding, hostname
 
+from overweave.lab import Lab
 from overweave.lab.waiting import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
@@ -180,6 +182,8 @@ def test_day_two(tmp_path):
             )
         with forwarding(bed, "shop:80") as (_, forward):
             assert hostname(connect(forward))
+        assert "arrives in both directions" in bed.fab("trace", "app", "shop").ok().out
+        bed.fab("watch", "--once").ok()
         for host in ("host2", "host3"):
             bed.do(host, f"docker rm -f shop-{host}")
         assert GREEN in bed.fab("runbook.rolling-engine-restart", "--yes").ok().out
@@ -197,6 +201,11 @@ def test_day_two(tmp_path):
         assert "1 kept for dead hosts" in bed.fab("status", "-H", "host1,host2").ok().out
         drill.on([bed.lab.host("host3")])
         assert "10.211.3.0/24" in bed.fab("add-host", "host3", "--yes").ok().out
+        bed.lab.host("host3").erase()
+        Lab.up(bed.lab.spec.name, hosts=3, subnet=bed.lab.spec.subnet, engines=[CURRENT] * 3)
+        shutil.copy(bed.lab.known_hosts, bed.home / ".ssh/known_hosts")
+        assert GREEN in bed.fab("replace-host", "host3", "--yes").ok().out
+        assert routed.address(bed, "host3", ANCHORS[1]).startswith("10.211.3.")
 
         assert "--replace-network" in bed.deploy("--ipv6").said
         bed.do("host1", "docker rm -f app")

@@ -82,7 +82,8 @@ def _peer(
         return error("route.peer", seen, matters=cut_off, fix=_remedy(routing, detour), host=host)
     wrong_source = taken.source not in ("", flow.source)
     if taken.interface == flow.interface:
-        if translated and not is_red:
+        # Only Docker's overlay driver leaves the source of its frames to the route.
+        if (translated or not backend_of(facts.fleet).overlay_driver) and not is_red:
             return None
         return error(
             "addresses.source",
