@@ -182,7 +182,7 @@ def test_day_two(tmp_path):
             )
         with forwarding(bed, "shop:80") as (_, forward):
             assert hostname(connect(forward))
-        assert "arrives in both directions" in bed.fab("trace", "app", "shop").ok().out
+        assert "arrives in both directions" in bed.fab("trace", "app", "shop-host2").ok().out
         bed.fab("watch", "--once").ok()
         for host in ("host2", "host3"):
             bed.do(host, f"docker rm -f shop-{host}")
