@@ -200,7 +200,8 @@ def test_day_two(tmp_path):
         bed.fab("remove-host", "host3", "--dead", "--yes").ok()
         assert "1 kept for dead hosts" in bed.fab("status", "-H", "host1,host2").ok().out
         drill.on([bed.lab.host("host3")])
-        assert "10.211.3.0/24" in bed.fab("add-host", "host3", "--yes").ok().out
+        assert GREEN in bed.fab("add-host", "host3", "--yes").ok().out
+        assert routed.address(bed, "host3", ANCHORS[1]).startswith("10.211.3.")
         bed.lab.host("host3").erase()
         Lab.up(bed.lab.spec.name, hosts=3, subnet=bed.lab.spec.subnet, engines=[CURRENT] * 3)
         shutil.copy(bed.lab.known_hosts, bed.home / ".ssh/known_hosts")
