@@ -206,7 +206,8 @@ def test_day_two(tmp_path):
         Lab.up(bed.lab.spec.name, hosts=3, subnet=bed.lab.spec.subnet, engines=[CURRENT] * 3)
         shutil.copy(bed.lab.known_hosts, bed.home / ".ssh/known_hosts")
         assert GREEN in bed.fab("replace-host", "host3", "--yes").ok().out
-        assert routed.address(bed, "host3", ANCHORS[1]).startswith("10.211.3.")
+        # The machine that was replaced may come back with its slice.
+        assert routed.address(bed, "host3", ANCHORS[1]).startswith("10.211.4.")
 
         assert "--replace-network" in bed.deploy("--ipv6").said
         bed.do("host1", "docker rm -f app")
