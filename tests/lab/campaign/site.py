@@ -164,7 +164,7 @@ class Site:
             "third_name": third,
             "third_host": self.hosts[third],
         }
-        for link in self._ip(app.host, namespaces[OVERLAY], "link") if OVERLAY in namespaces else ():
+        for link in self._ip(app.host, namespaces.get(OVERLAY, namespaces[HOST]), "link"):
             if link.get("linkinfo", {}).get("info_kind") == "vxlan":
                 found |= {"vxlan": link["ifname"], "vni": link["linkinfo"]["info_data"]["id"]}
             elif link["ifindex"] == own.peer_index:
