@@ -83,7 +83,7 @@ def test_each_host_has_its_engine_and_the_one_way_for_all_is_a_swarm(mixed):
 def test_the_page_of_engines_says_what_they_have(mixed):
     """What is proven there, other tests prove: those of Consul, of etcd, and the next one."""
     hosts = json.loads(mixed.fab("backends", "--json", "-").ok().out)["hosts"]
-    lines = (CHECKOUT / "docs/backends.md").read_text().splitlines()
+    lines = (CHECKOUT / "docs/backends.md").read_text().partition("backend_matrix.py")[2].splitlines()
     rows = {line.split("|")[1].strip(" `"): line.split("|")[2:-1] for line in lines if line.startswith("| ")}
     assert [name.split()[1] for name in rows.pop("")] == [h["engine"].partition("+")[0] for h in hosts]
     carried = {backend: [cell.strip() == "proven" for cell in row] for backend, row in rows.items()}
