@@ -171,7 +171,7 @@ def test_numbers_and_tools_of_the_command_line():
         assert str(caught.value) == f"'{text}' are no numbers of hosts, as in 3 or 3,25"
     with pytest.raises(ArgumentTypeError) as caught:
         chosen("salt")
-    assert str(caught.value) == "'salt': there are overweave, script, same-store, ansible, encrypted"
+    assert str(caught.value) == "'salt': there are overweave, script, same-store, ansible, encrypted, routed"
 
 
 FLEET = Fleet(
