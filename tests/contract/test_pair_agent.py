@@ -105,6 +105,13 @@ def test_what_is_dropped_one_way_is_missing_one_way(spaces, measured, rule, expe
     assert bad(measured()) == {(ONE, TWO): {expected}}
 
 
+def test_a_connection_that_loses_its_syns_gets_a_second_try(spaces, measured):
+    rule = ("INPUT", "-s", spaces[ONE].address, "-p", "tcp", "--syn", "--dport", "7946")
+    spaces[TWO].do("iptables", "-A", *rule, "-m", "quota", "--quota", "150", "-j", "DROP")
+    assert bad(measured()) == {}
+    assert spaces[TWO].do("iptables", "-vnL", "INPUT").splitlines()[-1].split()[0] == "2"
+
+
 def test_frames_go_to_the_port_that_the_overlay_is_to_have(spaces, measured):
     rule = ("INPUT", "-s", spaces[ONE].address, "-p", "udp", "--dport", "4790", "-j", "DROP")
     spaces[TWO].do("iptables", "-A", *rule)

@@ -7,6 +7,7 @@ Hosts have numbers, and all addresses of one family. Input, in this order::
     prepare
     probe PROTOCOL PORT NUMBER MODE         see `Probe`
     go
+    again                                   sends the probes that were given since `go`
     end
 
 Output, where PLANE is underlay or vxlan::
@@ -17,7 +18,7 @@ Output, where PLANE is underlay or vxlan::
     ready
     probed PROTOCOL PORT NUMBER ok|silent|mute|stalls|ERRNO
     pinged PLANE NUMBER SENT MILLISECONDS ERRNO
-    done
+    done                                    or `repeated`, after `again`
     received PROTOCOL PORT NUMBER
     arrived PLANE NUMBER COUNT LARGEST
     bye
@@ -35,7 +36,7 @@ from .protocol import report
 from .sockets import error_name, family_of
 
 UNDERLAY, VXLAN = "underlay", "vxlan"
-READY, DONE, BYE = "ready", "done", "bye"
+READY, DONE, REPEATED, BYE = "ready", "done", "repeated", "bye"
 POLL_SECONDS = 0.01
 """Between two checks whether all is done. Each covers all peers, and packets come by the thousand."""
 VXLAN_DELAY = 0.002
@@ -87,9 +88,10 @@ class Endpoint:
             underlay.start(self._peers)
         if vxlan := self._pingers.get(VXLAN):
             vxlan.start({peer: inner_address(peer) for peer in self._peers}, VXLAN_DELAY)
-        for probe in self._probes.values():
-            probe.start(self._address)
-        self._report_when_done()
+        self._send_probes(DONE)
+
+    def again(self) -> None:
+        self._send_probes(REPEATED)
 
     def end(self) -> None:
         for received in self._listeners.received:
@@ -105,17 +107,23 @@ class Endpoint:
     def _add_pinger(self, plane: str, sock: socket.socket, mtu: int) -> None:
         self._pingers[plane] = Pinger(self._loop, sock, self._token, self._number, mtu)
 
-    def _report_when_done(self) -> None:
+    def _send_probes(self, stage: str) -> None:
+        for probe in self._probes.values():
+            probe.start(self._address)
+        self._report_when_done(stage)
+
+    def _report_when_done(self, stage: str) -> None:
         probed = all(probe.result for probe in self._probes.values())
         if not (probed and all(pinger.is_done() for pinger in self._pingers.values())):
-            return self._loop.after(POLL_SECONDS, self._report_when_done)
+            return self._loop.after(POLL_SECONDS, lambda: self._report_when_done(stage))
         for key, probe in self._probes.items():
             report(self._token, "probed", *key, probe.result)
         for plane, pinger in self._pingers.items():
             for peer, series in pinger.stop().items():
                 best = f"{1000 * min(series.round_trips):.3f}" if series.round_trips else "-"
                 report(self._token, "pinged", plane, peer, series.sent, best, series.error or "-")
-        return report(self._token, DONE)
+        self._probes.clear()
+        return report(self._token, stage)
 
 
 def main(token: str, number: str, address: str, mtu: str, vni: str, port: str, inner_mtu: str) -> None:

@@ -13,19 +13,20 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MappingProxyType
 
 from overweave.agent.pair_ports import BULK, CONNECT, ECHO, GOSSIP
-from overweave.agent.pairs import BYE, DONE, READY
+from overweave.agent.pairs import BYE, DONE, READY, REPEATED
 from overweave.core.errors import OverweaveError
+from overweave.core.grouping import grouped
 from overweave.core.ip import is_ipv6, vxlan_overhead
 from overweave.core.parallel import WIDTH, Cancel, each, width_among
 from overweave.core.protocols import Clock, Reader
 from overweave.remote.agent import NO_PYTHON, Program
 
 from .paths import Listen, PairFacts, assemble
-from .report import Report
+from .report import Port, Report
 
 LOWEST_VNI, HIGHEST_VNI = 16_000_000, (1 << 24) - 1
 """Engines count up from 256 or 4096, so they don't use these VNIs."""
-SECONDS = {READY: 6.0, DONE: 6.0, BYE: 3.0}
+SECONDS = {READY: 6.0, DONE: 6.0, REPEATED: 6.0, BYE: 3.0}
 """The longest that each stage may take, in seconds. Probes give up after 1.6 s."""
 SLACK_PER_HOST = 0.1
 LIFE_SECONDS, LIFE_PER_PEER = 20, 2
@@ -95,22 +96,42 @@ def measure(
     try:
         stage(addresses, READY, start)
         present = [name for name in addresses if name not in lost]
-        for name in present:
-            agents[name].tell(
-                f"probe {port} {numbers[other]} {mode}"
-                for other in present
-                if are_peers(name, other)
+        lines = {
+            other: {
+                (port, numbers[other]): f"probe {port.protocol} {port.number} {numbers[other]} {mode}"
                 for port, mode in _probes(
                     agents[other].report, addresses[other], listens.get(other, ()), segments
                 )
-            )
-        stage(present, DONE, lambda name: agents[name].tell(["go"]), width_among(len(present)))
+            }
+            for other in present
+        }
+        for name in present:
+            agents[name].tell(line for to in present if are_peers(name, to) for line in lines[to].values())
+        width = width_among(len(present))
+        stage(present, DONE, lambda name: agents[name].tell(["go"]), width)
+        by_probe = {probe: line for of_host in lines.values() for probe, line in of_host.items()}
+        again = _worth_repeating({name: agents[name].report for name in present}, by_probe)
+        stage(again, REPEATED, lambda name: agents[name].tell([*again[name], "again"]), width)
         # No program may end before all are done, because each one answers the others.
         stage(present, BYE, lambda name: agents[name].tell(["end"]))
     finally:
         for agent in agents.values():
             agent.close()
     return assemble(mtu, addresses, {name: agent.report for name, agent in agents.items()}, lost, vxlan)
+
+
+def _worth_repeating(
+    reports: Mapping[str, Report], lines: Mapping[tuple[Port, int], str]
+) -> dict[str, list[str]]:
+    """For each host, the ``lines`` of its probes that got no answer at a port that answers elsewhere. A
+    connection has time for only two SYNs, and among thousands some lose both."""
+    results = [(name, *result) for name, report in reports.items() for result in report.probed.items()]
+    answering = {port for _, (port, _), result in results if result == "ok"}
+    return grouped(
+        (name, lines[probe])
+        for name, probe, result in results
+        if result in ("silent", "mute") and probe[0] in answering and probe in lines
+    )
 
 
 def _why_lost(agent: Program[Report]) -> str:
@@ -121,17 +142,17 @@ def _why_lost(agent: Program[Report]) -> str:
 
 def _probes(
     target: Report, address: str, listens: tuple[Listen, ...], segments: bool
-) -> Iterator[tuple[str, str]]:
+) -> Iterator[tuple[Port, str]]:
     """The ports of a host to probe, and the kind of answer that each gives."""
     for want in listens:
-        port = f"{want.port.protocol} {want.port.number}"
-        owner = target.taken.get((want.port, address))
+        port = want.port
+        owner = target.taken.get((port, address))
         if want.address or not want.reached:
             continue
-        if (want.port, address) in target.listening:
-            yield port, BULK if segments and want.port.protocol == "tcp" else ECHO
+        if (port, address) in target.listening:
+            yield port, BULK if segments and port.protocol == "tcp" else ECHO
         elif owner and owner.process in want.owners:
-            if want.port.protocol == "tcp":
+            if port.protocol == "tcp":
                 yield port, CONNECT
             elif want.ping:
                 yield port, GOSSIP
