@@ -126,10 +126,9 @@ def routed_filters(subnets: list[str], skipped: list[int]) -> list[Filter]:
     return tests
 
 
-def main(token: str, port: str, vnis: str, tunnel_port: str, tunnel: str, *peers: str) -> None:
-    """``vnis`` are separated by commas. ``tunnel_port`` is 0 where the engines encrypt with ESP. Among the
-    ``peers`` may be the ranges of a routed network."""
-    subnets, peers = [one for one in peers if "/" in one], tuple(one for one in peers if "/" not in one)
+def main(token: str, port: str, vnis: str, tunnel_port: str, tunnel: str, ranges: str, *peers: str) -> None:
+    """``vnis`` are separated by commas, and the ``ranges`` of a routed network by blanks. ``tunnel_port`` is
+    0 where the engines encrypt with ESP."""
     try:
         links = run("ip", "-o", "-d", "link")
     except OSError as e:
@@ -143,7 +142,7 @@ def main(token: str, port: str, vnis: str, tunnel_port: str, tunnel: str, *peers
     )
     try:
         encrypted, vxlan, gossip = map(packet_socket, wanted)
-        unwrapped = routed_filters(subnets, second_interfaces(links, tunnel, BRIDGE, "lo"))
+        unwrapped = routed_filters(ranges.split(), second_interfaces(links, tunnel, BRIDGE, "lo"))
         routed = [packet_socket(*unwrapped)] if unwrapped else []
     except OSError as e:
         return report(token, "failed", f"no packet socket: {e.strerror}")

@@ -13,12 +13,9 @@ from functools import partial
 from .loop import Loop
 from .packets import IPV4_HEADER, IPV6_HEADER, echo_request
 from .sockets import (
-    IP_MTU_DISCOVER,
-    IP_PMTUDISC_PROBE,
-    IPV6_DONTFRAG,
-    IPV6_MTU_DISCOVER,
     enlarge_buffer,
     error_name,
+    never_fragment,
     payloads,
 )
 
@@ -112,12 +109,7 @@ class Pinger:
         self._request, self._reply, self._header = FAMILIES[sock.family]
         self._series: dict[int, Series] = {}
         self._expired = False
-        # Never fragment, whatever the kernel has learned of the path.
-        if sock.family == socket.AF_INET:
-            sock.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
-        else:
-            sock.setsockopt(socket.IPPROTO_IPV6, IPV6_MTU_DISCOVER, IP_PMTUDISC_PROBE)
-            sock.setsockopt(socket.IPPROTO_IPV6, IPV6_DONTFRAG, 1)
+        never_fragment(sock)
         sock.setblocking(False)
         self._may_rest = enlarge_buffer(sock)
         self._watch()

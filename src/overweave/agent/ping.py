@@ -12,12 +12,9 @@ import time
 from .loop import BURST, Loop
 from .packets import IPV4_HEADER, IPV6_HEADER, echo_request, ip_payload
 from .sockets import (
-    IP_MTU_DISCOVER,
-    IP_PMTUDISC_PROBE,
-    IPV6_DONTFRAG,
-    IPV6_MTU_DISCOVER,
     enlarge_buffer,
     error_name,
+    never_fragment,
     received,
 )
 
@@ -52,13 +49,11 @@ class Pinger:
         self._unanswered: dict[bytes, tuple[Series, float]] = {}
         if ipv6:
             self._socket = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)
-            self._socket.setsockopt(socket.IPPROTO_IPV6, IPV6_MTU_DISCOVER, IP_PMTUDISC_PROBE)
-            self._socket.setsockopt(socket.IPPROTO_IPV6, IPV6_DONTFRAG, 1)
         else:
             self._socket = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)
-            self._socket.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
             types = (ECHO_REPLY, UNREACHABLE, TIME_EXCEEDED) if on_error else (ECHO_REPLY,)
             self._socket.setsockopt(SOL_RAW, ICMP_FILTER, struct.pack("i", ~sum(1 << kind for kind in types)))
+        never_fragment(self._socket)
         self._socket.setblocking(False)
         enlarge_buffer(self._socket)
         loop.on_readable(self._socket, self._receive)

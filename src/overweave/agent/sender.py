@@ -22,7 +22,7 @@ from .namespaces import inside
 from .packets import IPV4_HEADER, echo_request, ip_payload
 from .ping import ECHO_REPLY, SMALL
 from .routing import route, route_connection, route_socket
-from .sockets import IP_MTU_DISCOVER, IP_PMTUDISC_PROBE, family_of, payloads, received
+from .sockets import family_of, never_fragment, payloads, received
 from .syn_probe import CLOSED, OPEN, RST, SYN, syn
 from .syn_watch import RUN_BITS
 
@@ -201,8 +201,7 @@ class _Batch:
                 sequence = probe.sequence or self._run + number
                 packets[probe] = syn((answer.source, port), target, sequence, answer.size - IPV4_HEADER)
             raw = self._keep(raw_socket(family, TCP, load_payload(2, 2) + one_of(*ports), early=True))
-            if family == socket.AF_INET:
-                raw.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
+            never_fragment(raw)
             self._loop.on_readable(raw, partial(self._read_syns, raw, by_ends))
             self._unanswered.update({p: partial(raw.sendto, packets[p], (p.address, 0)) for p in packets})
 

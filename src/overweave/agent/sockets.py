@@ -36,6 +36,15 @@ def enlarge_buffer(sock: socket.socket) -> bool:
     return True
 
 
+def never_fragment(sock: socket.socket) -> None:
+    """Send each packet whole, whatever the kernel has learned of the path."""
+    if sock.family == socket.AF_INET:
+        sock.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
+    else:
+        sock.setsockopt(socket.IPPROTO_IPV6, IPV6_MTU_DISCOVER, IP_PMTUDISC_PROBE)
+        sock.setsockopt(socket.IPPROTO_IPV6, IPV6_DONTFRAG, 1)
+
+
 def attach_filter(sock: socket.socket, program: Sequence[tuple[int, int, int, int]]) -> None:
     """Attach classic BPF. An instruction is (opcode, jump if true, jump if false, constant)."""
     code = array.array("B", b"".join(struct.pack("HBBI", *instruction) for instruction in program))

@@ -117,8 +117,9 @@ def watching(
     programs: dict[str, Program[WatchReport]] = {}
 
     def start(name: str) -> None:
-        peers = [address for address, host in names.items() if host != name] + [*encryption.ranges]
-        arguments = (encryption.vxlan, watched, encryption.tunnel, encryption.interface, *peers)
+        peers = [address for address, host in names.items() if host != name]
+        ranges = " ".join(encryption.ranges)
+        arguments = (encryption.vxlan, watched, encryption.tunnel, encryption.interface, ranges, *peers)
         programs[name] = Program(readers[name], "cleartext", token, arguments, reports[name], seconds=seconds)
         reaches(programs[name], READY, READY_SECONDS, clock, cancel)
 
