@@ -295,10 +295,10 @@ class Box:
         if not files:
             return monitor.MonitorFacts()
         answers = (
-            "".join(f"{sha256(text.encode()).hexdigest()}  {path}\n" for path, text in files.items()),
-            "".join(f"{key}={value}\n" for key, value in self.monitor.items()) * (monitor.UNIT_FILE in files),
             files.get(monitor.OPTIONS, ""),
             files.get(monitor.CONFIG, ""),
+            "".join(f"{sha256(text.encode()).hexdigest()}  {path}\n" for path, text in files.items()),
+            "".join(f"{key}={value}\n" for key, value in self.monitor.items()) * (monitor.UNIT_FILE in files),
             f"600 0\n{files[monitor.KEY]}" if monitor.KEY in files else "",
         )
         asked = zip(monitor.question.queries, answers, strict=True)

@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from dataclasses import field
 
 from overweave.agent.records import Settings, is_ip, parse
-from overweave.core.command import Result, Secret, query_file
+from overweave.core.command import Result, query_file
 from overweave.core.frozen import frozen
 from overweave.core.model import FOLDER_PATTERN, OWN_ADDRESS, Monitor
-from overweave.core.printable import one_line
 
 from .before import FOLDER as STATE_FOLDER
-from .parsing import digests, properties, root_key
 from .question import asks
+from .service import ServiceFacts, service_fields, service_queries
 
 NAME = "overweave-monitor"
 """In the journal, and of its folder in /run."""
@@ -31,23 +28,11 @@ FILES = (START, PROGRAM, CONFIG, OPTIONS, UNIT_FILE)
 
 
 @frozen
-class MonitorFacts:
-    """``digests`` has the SHA-256 of each of `FILES` that exists. ``options`` and ``settings`` are None if
-    their file is missing or damaged, and ``key`` also if others can read it. ``state`` is systemd's word for
-    the unit, as in ``running`` or ``failed``."""
+class MonitorFacts(ServiceFacts):
+    """``options`` and ``settings`` are None if their file is missing or damaged."""
 
-    there: bool = False
-    digests: Mapping[str, str] = field(default_factory=dict)
     options: Monitor | None = None
     settings: Settings | None = None
-    key: Secret | None = None
-    has_key_file: bool = False
-    enabled: bool = False
-    state: str = ""
-
-    @property
-    def runs(self) -> bool:
-        return self.state == "running"
 
 
 def _options(text: str) -> Monitor | None:
@@ -72,25 +57,11 @@ def _settings(text: str) -> Settings | None:
     return settings if any(host.name == settings.host for host in settings.hosts) else None
 
 
-# A host without a monitor starts no process for these.
 @asks(
-    query_file('echo there; shift; sha256sum "$@" 2> /dev/null', FOLDER, *FILES),
-    query_file('systemctl show "$2" -p UnitFileState,SubState', UNIT_FILE, UNIT),
     query_file('head -c 4096 "$1"', OPTIONS),
     query_file('head -c 4194304 "$1"', CONFIG),
-    query_file('stat -c "%a %u" "$1"; head -c 100 "$1"', KEY, private=True),
+    *service_queries(UNIT_FILE, KEY, FILES),
 )
-def question(listed: Result, shown: Result, options: Result, config: Result, key: Result) -> MonitorFacts:
-    if not (listed.stdout or shown.stdout):
-        return MonitorFacts()
-    unit = properties(shown.stdout)
-    return MonitorFacts(
-        there=True,
-        digests=digests(listed.stdout, FILES),
-        options=_options(options.stdout),
-        settings=_settings(config.stdout),
-        key=root_key(key.stdout),
-        has_key_file=bool(key.stdout),
-        enabled=unit.get("UnitFileState") == "enabled",
-        state=one_line(unit.get("SubState", ""), 40),
-    )
+def question(options: Result, config: Result, *service: Result) -> MonitorFacts:
+    fields = service_fields(FILES, *service)
+    return MonitorFacts(**fields, options=_options(options.stdout), settings=_settings(config.stdout))
