@@ -3,7 +3,6 @@ swarm's overlay, and how soon it is back after a power loss."""
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -12,8 +11,9 @@ from statistics import median
 from overweave.lab import LabHost, faults
 from overweave.lab.waiting import wait_for
 
+from .stream import ratio, stream
 from .targets import Target, conclude
-from .workload import Workload, deployed, must, parser_of, usage
+from .workload import Workload, deployed, inside, must, parser_of, usage
 
 AGENT, SWARM = "overweave-routed.service", ("--network", "swarm", "--subnet", "10.212.0.0/16")
 ASKING = """\
@@ -51,7 +51,7 @@ def main(words: Sequence[str]) -> int:
         reached = _idle(workload.hosts[0])
         if wanted.hosts <= 3:
             reached += _names(workload, wanted.runs)
-            reached += [_power_loss(workload), *_throughput(workload, wanted.runs), _many_names(workload)]
+            reached += [_power_loss(workload), *_throughput(workload), _many_names(workload)]
     return conclude(*reached)
 
 
@@ -70,9 +70,12 @@ def _idle(host: LabHost, seconds: int = 60) -> list[Target]:
     ]
 
 
+def _anchor(host: LabHost, network: str = "overweave") -> str:
+    return f"overweave-anchor-{network}-{host.name}"
+
+
 def _in_anchor(host: LabHost, program: str, *arguments: str) -> str:
-    pid = must(host, "docker", "inspect", "-f", "{{.State.Pid}}", f"overweave-anchor-overweave-{host.name}")
-    return must(host, "nsenter", "-n", "-t", pid.strip(), "python3", "-c", program, *arguments)
+    return must(host, *inside(host, _anchor(host)), "python3", "-c", program, *arguments)
 
 
 def _names(workload: Workload, runs: int) -> list[Target]:
@@ -125,25 +128,16 @@ def _many_names(workload: Workload) -> Target:
     return Target("other look-ups with 10,000 names, against 10", 1, "x", many / few)
 
 
-def _throughput(workload: Workload, runs: int) -> list[Target]:
+def _throughput(workload: Workload) -> list[Target]:
     """One stream between two hosts, on each network in turn."""
-
-    def rate(*options: str) -> float:
-        report = workload.must(
-            "bench-overlay", "-H", "host1,host2", "--seconds", "0.5", "--json", "-", *options
-        )
-        flows = (pair["overlay"]["one"] for pair in json.loads(report.out)["pairs"])
-        return float(median(flow["bits_per_second"] for flow in flows))
-
+    one, two = workload.hosts[:2]
     workload.must("deploy-overlay", "--backend", "swarm", *SWARM)
+    swarm, routed = (stream(one, _anchor(one, n), two, _anchor(two, n)) for n in ("swarm", "overweave"))
     reached = []
-    for mode, limit in (("vxlan", 1 / 0.95), ("direct", 1)):
+    for mode, limit in (("vxlan", 1.05), ("direct", 1)):
         workload.must("deploy-overlay", "--mode", mode)
-        ratios = [rate(*SWARM[:2]) / rate() for _ in range(runs)]
-        print(f"the swarm's throughput against {mode}:", *(f"{ratio:.2f}" for ratio in ratios), flush=True)
-        reached.append(
-            Target(f"the swarm's throughput, against {mode}", round(limit, 2), "x", median(ratios))
-        )
+        what = f"the swarm's throughput, against {mode}"
+        reached.append(Target(what, limit, "x", ratio(what, swarm, routed)))
     workload.must("destroy-overlay", "--yes", *SWARM[:2])
     return reached
 

@@ -84,6 +84,11 @@ def must(host: LabHost, *words: str) -> str:
     return result.stdout
 
 
+def inside(host: LabHost, container: str) -> tuple[str, ...]:
+    """The words before a command that is to run in a container's network namespace."""
+    return "nsenter", "-n", "-t", must(host, "docker", "inspect", "-f", "{{.State.Pid}}", container).strip()
+
+
 def is_healthy(host: LabHost) -> bool:
     metrics = host.run(("curl", "--silent", "--max-time", "5", "127.0.0.1:9789/metrics")).stdout
     return f'overweave_healthy{{host="{host.name}"}} 1' in metrics
