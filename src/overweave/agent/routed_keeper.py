@@ -57,6 +57,9 @@ class Keeper:
 
     def run(self) -> None:
         looked, due = time.monotonic(), IDLE_SECONDS
+        # What the kernel has reported so far are the changes of the first `restore`.
+        for sock in (self._rules, self._routes):
+            _has_news(sock, bool)
         while True:
             left = max(looked + due - time.monotonic(), 0)
             ready = select.select([self._woken, self._rules, self._routes], [], [], left)[0]
