@@ -20,7 +20,7 @@ FAB = Path(sys.executable).with_name("fab")
 LAB = "matrix"
 SUBNET = "10.97.91"
 ENGINES = {"20.10-consul": "Debian 11", "20.10-etcd": "Debian 12", "26": "Debian 13", "28": "Debian testing"}
-BACKENDS = ("consul", "etcd", "zookeeper", "swarm", "macvlan")
+BACKENDS = ("consul", "etcd", "zookeeper", "swarm", "routed", "macvlan")
 
 
 def fab(*words: str) -> subprocess.CompletedProcess[str]:
@@ -63,7 +63,7 @@ def cell(given: Mapping[str, Any], backend: str, hosts: tuple[str, str]) -> str:
         task = ["apply-networks", "--yes"]
         slots = {"subnet": f"{SUBNET}.0/24", "range": f"{SUBNET}.128/25", "slots": 4}
         wanted["networks"] = {"lan": {"driver": "macvlan", "parent": "eth0", "subnets": [slots]}}
-    elif backend == "swarm":
+    elif backend in ("swarm", "routed"):
         task += ["--backend", backend]
     else:
         image = next((name for name in images if name.startswith(f"{backend}:")), None)

@@ -88,7 +88,7 @@ def test_the_page_of_engines_says_what_they_have(mixed):
     assert [name.split()[1] for name in rows.pop("")] == [h["engine"].partition("+")[0] for h in hosts]
     carried = {backend: [cell.strip() == "proven" for cell in row] for backend, row in rows.items()}
     assert carried == {
-        **{kind: [kind not in host["cannot"] for host in hosts] for kind in ("consul", "etcd", "swarm")},
+        **{kind: [kind not in h["cannot"] for h in hosts] for kind in ("consul", "etcd", "swarm", "routed")},
         "zookeeper": [False] * len(hosts),
         "macvlan": [True] * len(hosts),
     }
