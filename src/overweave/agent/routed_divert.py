@@ -9,9 +9,11 @@ not matter. A name that is made up of parts of others is diverted, too, and gets
 
 from __future__ import annotations
 
+import struct
 from typing import TYPE_CHECKING
 
 from .commands import run
+from .netlink import NESTED, attribute, change_nftables
 from .routed_config import BRIDGE, DNS_PORT, MARK, NAMES_TABLE, Config
 from .routed_guard import chain, replacing
 from .routed_names import AAAA, LONGEST_NAME, PTR, A
@@ -25,6 +27,7 @@ ZONE = 53
 """With a plain mark, a question that reuses a source port would inherit the NAT of an earlier one."""
 TCP_SECONDS = 3
 """A SYN has no name. So all TCP questions of a client are diverted for so long after a truncated answer."""
+INET, NEW_ELEMENTS, DELETE_ELEMENTS, AT_ONCE = 1, 12, 14, 1000
 
 
 def parts_of(names: Iterable[bytes]) -> set[bytes]:
@@ -75,27 +78,33 @@ def is_installed() -> bool:
         return False
 
 
-def _elements(verb: str, parts: Collection[bytes]) -> str:
-    by_size: dict[int, list[str]] = {}
+def _by_size(parts: Collection[bytes]) -> dict[int, list[bytes]]:
+    by_size: dict[int, list[bytes]] = {}
     for part in parts:
-        by_size.setdefault(len(part), []).append(f"0x{part.hex()}")
-    return "".join(
-        f"{verb} element inet {NAMES_TABLE} part{size} {{ {', '.join(its)} }}\n"
-        for size, its in by_size.items()
-    )
+        by_size.setdefault(len(part), []).append(part)
+    return by_size
 
 
 def install(config: Config, parts: set[bytes]) -> None:
     """Raises `OSError`."""
-    run("nft", "-f", "-", text=table(config) + _elements("add", parts))
+    elements = (
+        f"add element inet {NAMES_TABLE} part{size} {{ {', '.join(f'0x{part.hex()}' for part in its)} }}\n"
+        for size, its in _by_size(parts).items()
+    )
+    run("nft", "-f", "-", text=table(config) + "".join(elements))
 
 
 def update(installed: set[bytes], parts: set[bytes]) -> None:
-    """Raises `OSError`."""
-    if installed != parts:
-        run(
-            "nft",
-            "-f",
-            "-",
-            text=_elements("add", parts - installed) + _elements("delete", installed - parts),
-        )
+    """By netlink: each host does this for each container of the fleet, and `nft` would first read all rules.
+    Raises `OSError`."""
+    for kind, changed in ((NEW_ELEMENTS, parts - installed), (DELETE_ELEMENTS, installed - parts)):
+        for size, its in _by_size(changed).items():
+            for first in range(0, len(its), AT_ONCE):
+                change_nftables(kind, _elements(f"part{size}", its[first : first + AT_ONCE]))
+
+
+def _elements(name: str, keys: Iterable[bytes]) -> bytes:
+    """As in linux/netfilter/nf_tables.h: table, set, and a list of elements, each with its key's value."""
+    listed = b"".join(attribute(1 | NESTED, attribute(1 | NESTED, attribute(1, key))) for key in keys)
+    names = attribute(1, f"{NAMES_TABLE}\0".encode()) + attribute(2, f"{name}\0".encode())
+    return struct.pack("B3x", INET) + names + attribute(3 | NESTED, listed)

@@ -3,15 +3,14 @@ reload or a network manager removes."""
 
 from __future__ import annotations
 
-import errno
 import json
 import os
 import select
 import socket
-import struct
 import time
 from typing import TYPE_CHECKING
 
+from .netlink import NETFILTER, NFTABLES_GROUP, has_news, open_socket
 from .routed_config import Config
 from .routed_divert import install, is_installed, update
 from .routed_path import RUN_FOLDER, converge
@@ -20,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 STATE = f"{RUN_FOLDER}/state.json"
-NETLINK_NETFILTER, NFTABLES_GROUP, IPV4_ROUTES_GROUP = 12, 1 << 6, 0x40
+IPV4_ROUTES_GROUP = 0x40
 DELETIONS = (2, 5, 8)
 """Messages of nftables: a table, a chain or a rule is gone. iptables-nft sends them, too."""
 REST_SECONDS, IDLE_SECONDS = 1.0, 30.0
@@ -39,8 +38,8 @@ class Keeper:
         self._written = ""
         self._woken, self._waker = socket.socketpair()
         self._waker.setblocking(False)
-        self._rules = _subscribed(NETLINK_NETFILTER, NFTABLES_GROUP)
-        self._routes = _subscribed(socket.NETLINK_ROUTE, IPV4_ROUTES_GROUP)
+        self._rules = open_socket(NETFILTER, NFTABLES_GROUP)
+        self._routes = open_socket(socket.NETLINK_ROUTE, IPV4_ROUTES_GROUP)
 
     def wake(self) -> None:
         if not select.select([self._woken], [], [], 0)[0]:
@@ -59,13 +58,13 @@ class Keeper:
         looked, due = time.monotonic(), IDLE_SECONDS
         # What the kernel has reported so far are the changes of the first `restore`.
         for sock in (self._rules, self._routes):
-            _has_news(sock, bool)
+            has_news(sock)
         while True:
             left = max(looked + due - time.monotonic(), 0)
             ready = select.select([self._woken, self._rules, self._routes], [], [], left)[0]
             if self._woken in ready:
                 self._woken.recv(4096)
-            if _has_news(self._rules, lambda kind: kind & 0xFF in DELETIONS) | _has_news(self._routes, bool):
+            if has_news(self._rules, lambda kind, _: kind & 0xFF in DELETIONS) | has_news(self._routes):
                 due = REST_SECONDS
             try:
                 if time.monotonic() >= looked + due:
@@ -93,26 +92,3 @@ class Keeper:
             with open(f"{STATE}.new", "w") as file:
                 file.write(text)
             os.replace(f"{STATE}.new", STATE)
-
-
-def _subscribed(protocol: int, groups: int) -> socket.socket:
-    sock = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol)
-    sock.bind((0, groups))
-    sock.setblocking(False)
-    return sock
-
-
-def _has_news(sock: socket.socket, matters: Callable[[int], bool]) -> bool:
-    """Read all messages. Those that were lost may have mattered."""
-    news = False
-    while True:
-        try:
-            data, at = sock.recv(1 << 16), 0
-        except OSError as e:
-            if e.errno != errno.ENOBUFS:
-                return news
-            news = True
-            continue
-        while at + 6 <= len(data):
-            size, kind = struct.unpack_from("IH", data, at)
-            news, at = news or matters(kind), at + max((size + 3) & ~3, 16)
