@@ -27,6 +27,7 @@ nav:
       - inventories.md
       - backends.md
       - routed.md
+      - policy.md
   - Operate:
       - hosts.md
       - swarm.md

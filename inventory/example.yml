@@ -76,6 +76,20 @@ routed:                       # for the routed backend: docs/routed.md. What is 
   port: 8472                  # UDP port of VXLAN
   slice: 24                   # prefix length of each host's slice; default: by the range and the fleet
 
+# Who may reach whom on a routed network: docs/policy.md. Without the key, the hosts keep theirs; `[]` removes it.
+policy:
+  # - to:                     # the containers whose ingress it limits; `from:` limits their egress. `{}` is all
+  #     label: role=db        # or `role` for any value; a list needs them all
+  #     project: shop         # of Compose
+  #     service: db           # of Compose
+  #     name: db1             # a container's whole name
+  #   allow:                  # the only connections that they then have
+  #     - ports: [tcp/5432]   # also udp/8000-8100, tcp, udp and icmp; default: everything
+  #       from:               # `to:` in a rule for egress; default: anybody. The keys above, or one of:
+  #         host: [web1]      # hosts of the fleet; "*" is all
+  #         range: 10.0.0.0/8 # addresses outside the network
+  #         except: 10.9.0.0/16   # holes in that range
+
 images:
   probe: busybox:1.36         # a busybox for the anchors and probes; default: each host makes an image of its own
   archives: {}                # for hosts without a registry: files to upload where an image is missing

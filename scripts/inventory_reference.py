@@ -39,7 +39,7 @@ def sections(text: str) -> list[Section]:
     above: list[str] = []
     parents: list[tuple[int, str]] = []
     for number, raw in enumerate(text.splitlines(), 1):
-        line = re.sub(r"^( *)- (?=[\w-]+:)", r"\1  ", raw)  # an item of a list is told by its keys
+        line = re.sub(r"^( *(?:# *)?)- (?=[\w-]+:)", r"\1  ", raw)  # an item of a list is told by its keys
         comment = re.match(r" *# (.*)", line)
         column = line.find("#")
         if not line.strip():

@@ -1,13 +1,13 @@
 """The agent of a routed network. It sets the data path up, and serves the names of all hosts' containers.
 
 Packets and outside names work without it. One thread talks to peers and answers questions, one follows the
-engine, and one runs commands.
+engine, one keeps the data path, and one enforces the policy. SIGHUP makes it read the policy again.
 """
 
 from __future__ import annotations
 
 import errno
-import json
+import hashlib
 import os
 import queue
 import signal
@@ -18,12 +18,14 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from .loop import Loop
-from .routed_config import DNS_PORT, NAMES_TABLE, PEER_PORT, Config, Member, parse_config
+from .policy import POLICY_FILE, Policy, read_policy
+from .policy_enforcer import Enforcer, View, close_gate, is_enforced
+from .routed_config import DNS_PORT, NAMES_TABLE, PEER_PORT, POLICY_TABLE, Config, Member, parse_config
 from .routed_containers import Follower
 from .routed_divert import is_installed, parts_of, servers
 from .routed_dns import Resolver
 from .routed_keeper import Keeper
-from .routed_names import Container, parse_containers, records_of
+from .routed_names import Container, announcement, parse_containers, records_of
 from .routed_path import converge, gaps
 from .routed_peers import Publisher, Subscription
 from .service import end_with_any_thread, kept_socket, notify, read_key
@@ -43,6 +45,8 @@ class Agent:
         # Other threads read these, so they are replaced, and never changed.
         self._records: dict[int, dict[bytes, list[tuple[int, bytes]]]] = {}
         self._parts: dict[int, set[bytes]] = {}
+        self._containers: dict[int, list[Container]] = {}
+        self._read_policy()
         self._warm = False
         idle = 1 + len(config.peers) // PEERS_FOR_A_KEEPALIVE
         self._subscriptions = {
@@ -52,11 +56,13 @@ class Agent:
             for peer in config.peers
         }
         self._keeper = Keeper(config, self._all_parts, self._state)
+        self._enforcer = Enforcer(self._view, self._keeper.wake)
         self._sockets: list[socket.socket] = []
 
     def run(self) -> None:
         """Raises `OSError` if the data path can't be set up, or a port is taken."""
         config, loop = self._config, self._loop
+        close_gate(self._policy[1])
         self._keeper.restore()
         for address in servers(config):
             for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):
@@ -76,12 +82,19 @@ class Agent:
             waker.send(b"!")
 
         def publish() -> None:
-            *_, containers = (lists.get() for _ in woken.recv(4096))
-            publisher.publish(json.dumps(containers, separators=(",", ":")).encode())
-            self._learn(config.number, containers)
+            containers = self._containers.get(config.number)
+            for news in woken.recv(4096):
+                if news == signal.SIGHUP:
+                    self._read_policy()
+                else:
+                    containers = lists.get()
+            if containers is not None:
+                publisher.publish(announcement(containers, self._policy[1].terms))
+                self._learn(config.number, containers)
 
         loop.on_readable(woken, publish)
-        for work in (self._keeper.run, Follower(config.network, from_engine).run):
+        signal.signal(signal.SIGHUP, lambda number, _: waker.send(bytes([number])))
+        for work in (self._keeper.run, self._enforcer.run, Follower(config.network, from_engine).run):
             threading.Thread(target=work, daemon=True).start()
         for subscription in self._subscriptions.values():
             subscription.connect()
@@ -92,7 +105,7 @@ class Agent:
 
     def _tick(self) -> None:
         notify("WATCHDOG=1")
-        self._keeper.wake()
+        self._wake()
         self._loop.after(TICK_SECONDS, self._tick)
 
     def _begin(self) -> None:
@@ -101,7 +114,19 @@ class Agent:
             resolver = Resolver(self._loop, self._look_up)
             for sock in self._sockets:
                 resolver.serve(sock)
-            self._keeper.wake()
+            self._wake()
+
+    def _wake(self) -> None:
+        self._enforcer.wake()
+        self._keeper.wake()
+
+    def _read_policy(self) -> None:
+        text, rules = read_policy()
+        self._policy = hashlib.sha256(text).hexdigest(), Policy(rules, self._config)
+
+    def _view(self) -> View | None:
+        containers = self._containers
+        return View(*self._policy, containers) if self._warm and self._config.number in containers else None
 
     def _greet(self, number: int) -> bool:
         if subscription := self._subscriptions.get(number):
@@ -111,16 +136,19 @@ class Agent:
     def _hear(self, peer: Member, body: bytes | None) -> None:
         if body is not None:
             self._learn(peer.number, parse_containers(body, self._config.slices(peer.number)))
-        elif self._records.get(peer.number):
-            self._learn(peer.number, [])
+        elif peer.number in self._containers:
+            self._learn(peer.number, None)
 
-    def _learn(self, number: int, containers: list[Container]) -> None:
-        records = records_of(containers, self._config.network)
+    def _learn(self, number: int, containers: list[Container] | None) -> None:
+        """None: its host is not heard any more."""
+        heard = {**self._containers, number: containers}
+        self._containers = {key: its for key, its in heard.items() if its is not None}
+        records = records_of(containers or (), self._config.network)
         self._records = {**self._records, number: records}
         self._parts = {**self._parts, number: parts_of(records)}
         if len(self._records) == len(self._config.members):
             self._begin()
-        self._keeper.wake()
+        self._wake()
 
     def _look_up(self, name: bytes) -> list[tuple[int, bytes]]:
         return [record for of_host in self._records.values() for record in of_host.get(name, ())]
@@ -129,9 +157,8 @@ class Agent:
         return set().union(*self._parts.values()) if self._warm else None
 
     def _state(self) -> dict[str, object]:
-        return {
-            "unheard": {number: one.problem for number, one in self._subscriptions.items() if one.problem}
-        }
+        unheard = {number: one.problem for number, one in self._subscriptions.items() if one.problem}
+        return {"unheard": unheard, "policy": self._enforcer.in_force}
 
 
 def _opened(address: str, port: int, open_it: Callable[[], T]) -> T | None:
@@ -145,7 +172,8 @@ def _opened(address: str, port: int, open_it: Callable[[], T]) -> T | None:
 
 
 def main(config_path: str, key_path: str, verb: str = "serve") -> int:
-    """``check`` prints what differs from the settings, and ``down`` removes the data path."""
+    """``check`` prints what differs from the settings, ``gate`` closes all containers if there is a policy
+    that is not enforced yet, and ``down`` removes the data path."""
     os.environ.update(PATH=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin:/usr/bin:/bin", LC_ALL="C")
     try:
         if verb == "down":
@@ -157,6 +185,11 @@ def main(config_path: str, key_path: str, verb: str = "serve") -> int:
         if verb == "check":
             print(*(gap.what for gap in gaps(config)), sep="\n")
             print("" if is_installed() else f"the table {NAMES_TABLE} of nftables is missing")
+            if os.path.exists(POLICY_FILE) and not is_enforced():
+                print(f"the tables {POLICY_TABLE} of nftables are missing, so the policy does not hold")
+            return 0
+        if verb == "gate":
+            close_gate(Policy(read_policy()[1], config))
             return 0
         end_with_any_thread()
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))

@@ -19,7 +19,7 @@ MARK = 1 << 27
 """A bit of the packet mark that Kubernetes, Tailscale and wg-quick leave alone."""
 PREFIX6 = "fd4f:57"
 """How each IPv6 range begins."""
-GUARD_TABLE, NAMES_TABLE = "overweave_routed", "overweave_names"
+GUARD_TABLE, NAMES_TABLE, POLICY_TABLE = "overweave_routed", "overweave_names", "overweave_policy"
 
 
 class Member(NamedTuple):

@@ -8,11 +8,14 @@ import select
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .engine import Engine, EngineError
+from .policy import terms_of
+from .records import is_ip
 from .routed_names import Container, usable
+from .routed_ports import namespace_of, ports
 
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
 EVENTS = '/events?filters={"event":["start","die","rename","connect","disconnect"]}'
 ENGINE_SECONDS = 10
@@ -89,22 +92,41 @@ class Follower:
             endpoint = ((listed.get("NetworkSettings") or {}).get("Networks") or {}).get(self._network)
             if endpoint and endpoint["EndpointID"]:
                 keys.add((listed["Id"], endpoint["EndpointID"], *listed["Names"]))
-        for key in keys - self._known.keys():
-            self._known[key] = self._running(self._engine.get(f"/containers/{key[0]}/json"))
+        new = {key: self._engine.get(f"/containers/{key[0]}/json") for key in keys - self._known.keys()}
+        of_bridge = {}
+        with contextlib.suppress(OSError):
+            of_bridge = ports() if new else {}
+        for key, raw in new.items():
+            self._known[key] = self._running(raw, of_bridge)
         for key in self._known.keys() - keys:
             self._forget(key)
             del self._known[key]
 
-    def _running(self, raw: Any) -> _Running | None:
+    def _running(self, raw: Any, of_bridge: dict[bytes, str]) -> _Running | None:
         endpoint = raw and raw["NetworkSettings"]["Networks"].get(self._network)
         if not (endpoint and endpoint["IPAddress"] and (pid := raw["State"]["Pid"])):
             return None
         addresses = tuple(filter(None, (endpoint["IPAddress"], endpoint.get("GlobalIPv6Address"))))
         others = (*(endpoint.get("Aliases") or ()), *(endpoint.get("DNSNames") or ()), raw["Id"][:12])
-        ends = -1
+        name, ends, port = raw["Name"].lstrip("/"), -1, ""
+        terms = tuple(sorted(terms_of(name, raw["Config"]["Labels"] or {})))
+        with contextlib.suppress(OSError):
+            port = of_bridge.get(namespace_of(pid), "")
         with contextlib.suppress(OSError, AttributeError):
             ends = os.pidfd_open(pid)
-        return _Running(Container(addresses, usable((raw["Name"].lstrip("/"), *others))), pid, ends)
+        published = tuple(_published(raw["NetworkSettings"]["Ports"] or {}))
+        return _Running(Container(addresses, usable((name, *others)), terms, port, published), pid, ends)
+
+
+def _published(ports_inside: dict[str, Any]) -> Iterator[tuple[str, str, int, int]]:
+    for key, bindings in ports_inside.items():
+        inner, _, protocol = key.partition("/")
+        for binding in bindings or ():
+            if protocol in ("tcp", "udp", "sctp") and binding["HostPort"].isdigit():
+                address = (
+                    binding["HostIp"] if is_ip(binding["HostIp"]) and binding["HostIp"].strip("0.:") else ""
+                )
+                yield protocol, address, int(binding["HostPort"]), int(inner)
 
 
 def _drained(events: socket.socket) -> bool:

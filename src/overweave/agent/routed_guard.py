@@ -6,7 +6,7 @@ which no firewall touches. They let in what comes from the range, and what the f
 
 from __future__ import annotations
 
-from .routed_config import BRIDGE, DNS_PORT, GUARD_TABLE, MARK, VNI, VXLAN, Config
+from .routed_config import BRIDGE, DNS_PORT, GUARD_TABLE, MARK, POLICY_TABLE, VNI, VXLAN, Config
 
 ALLOW, BLOCK = VNI, VNI + 1
 """Priorities of the IPsec policies, by which they are found again."""
@@ -60,8 +60,12 @@ def replacing(name: str, parts: list[str]) -> str:
     return "\n".join((removing(name), f"table inet {name} {{", *parts, "}\n"))
 
 
-def removing(name: str) -> str:
-    return f"add table inet {name}\ndelete table inet {name}\n"
+def removing(name: str, family: str = "inet") -> str:
+    return f"add table {family} {name}\ndelete table {family} {name}\n"
+
+
+def removing_policy() -> str:
+    return removing(POLICY_TABLE) + removing(POLICY_TABLE, "bridge")
 
 
 def policies(config: Config) -> dict[str, str]:

@@ -11,7 +11,7 @@ import time
 from typing import TYPE_CHECKING
 
 from .netlink import NETFILTER, NFTABLES_GROUP, has_news, open_socket
-from .routed_config import Config
+from .routed_config import POLICY_TABLE, Config
 from .routed_divert import install, is_installed, update
 from .routed_path import RUN_FOLDER, converge
 
@@ -64,7 +64,7 @@ class Keeper:
             ready = select.select([self._woken, self._rules, self._routes], [], [], left)[0]
             if self._woken in ready:
                 self._woken.recv(4096)
-            if has_news(self._rules, lambda kind, _: kind & 0xFF in DELETIONS) | has_news(self._routes):
+            if has_news(self._rules, _is_deletion) | has_news(self._routes):
                 due = REST_SECONDS
             try:
                 if time.monotonic() >= looked + due:
@@ -92,3 +92,8 @@ class Keeper:
             with open(f"{STATE}.new", "w") as file:
                 file.write(text)
             os.replace(f"{STATE}.new", STATE)
+
+
+def _is_deletion(kind: int, message: bytes) -> bool:
+    """The rules of a policy change with its containers, and have a keeper of their own."""
+    return kind & 0xFF in DELETIONS and POLICY_TABLE.encode() not in message

@@ -5,6 +5,7 @@ Only single labels and names below the network's own are served, so no container
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import struct
@@ -29,10 +30,15 @@ NAME = re.compile(r"[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
 
 
 class Container(NamedTuple):
-    """The first of its ``names`` is its own."""
+    """The first of its ``names`` is its own. ``terms`` are for the selectors of a policy. Only its own host
+    knows its ``port`` of the bridge, and what it has ``published``: protocol, address ("" for all), port, and
+    the port inside."""
 
     addresses: tuple[str, ...]
     names: tuple[str, ...]
+    terms: tuple[str, ...] = ()
+    port: str = ""
+    published: tuple[tuple[str, str, int, int], ...] = ()
 
 
 def usable(names: Iterable[str]) -> tuple[str, ...]:
@@ -41,17 +47,30 @@ def usable(names: Iterable[str]) -> tuple[str, ...]:
     return tuple(name for name in lower if NAME.fullmatch(name) and name != "localhost")[:MOST_NAMES]
 
 
+def announcement(containers: Iterable[Container], terms: frozenset[str]) -> bytes:
+    """With only the ``terms`` that the policy has: labels may be many, and secret."""
+    listed = [
+        (one.addresses, one.names, *(term for term in one.terms if term in terms)) for one in containers
+    ]
+    return json.dumps(listed, separators=(",", ":")).encode()
+
+
 def parse_containers(body: bytes, slices: Sequence[IPv4Network | IPv6Network]) -> list[Container]:
     """What a host announces. Raises `ValueError`, also for an address outside of its ``slices``."""
     try:
         listed = parse(body)
         if not isinstance(listed, list) or len(listed) > MOST_CONTAINERS:
             raise ValueError(f"it is no list of at most {MOST_CONTAINERS} containers")
-        containers = [Container(tuple(map(str, addresses)), usable(names)) for addresses, names in listed]
+        containers = [
+            Container(tuple(map(str, addresses)), usable(names), tuple(map(str, terms)))
+            for addresses, names, *terms in listed
+        ]
     except (TypeError, AttributeError) as e:
         raise ValueError("it is no list of containers") from e
-    for address in (ip_address(address) for container in containers for address in container.addresses):
-        if not any(address in own for own in slices):
+    for text in (text for container in containers for text in container.addresses):
+        # Packet filters get this text, and Python takes any for the zone of an address.
+        address = ip_address(text.replace("%", "?"))
+        if str(address) != text or not any(address in own for own in slices):
             raise ValueError(f"{address} is not in its slice")
     return containers
 

@@ -18,6 +18,7 @@ from .routed_config import (
     DIRECT,
     GUARD_TABLE,
     NAMES_TABLE,
+    POLICY_TABLE,
     PREFIX6,
     ROUTE_PROTOCOL,
     TUNNEL,
@@ -27,7 +28,7 @@ from .routed_config import (
     Config,
     Member,
 )
-from .routed_guard import ALLOW, BLOCK, COMMENT, openings, policies, removing, table
+from .routed_guard import ALLOW, BLOCK, COMMENT, openings, policies, removing, removing_policy, table
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
@@ -74,9 +75,9 @@ def converge(config: Config | None) -> list[str]:
                 raise OSError(f"{gap.what}, and {gap.command[0]} fails: {e}") from e
             said.append(f"{gap.what}, and {gap.command[0]} fails: {e}")
         if config and gap.command == NFT:
-            _save(WRITTEN, gap.text + _listed_guard())
+            save(WRITTEN, gap.text + _listed_guard())
         if gap.command[: len(ZONES)] == ZONES:
-            _save(ZONED, " ".join(config.ranges) if config else "")
+            save(ZONED, " ".join(config.ranges) if config else "")
     return said
 
 
@@ -93,15 +94,15 @@ def _objects(*command: str) -> list[Any]:
     return [one for one in parse(printed[printed.find("[") :]) if one] if "[" in printed else []
 
 
-def _saved(path: str) -> str:
+def saved(path: str) -> str:
     try:
-        with open(path) as file:
+        with open(path, errors="replace") as file:
             return file.read()
     except OSError:
         return ""
 
 
-def _save(path: str, text: str) -> None:
+def save(path: str, text: str) -> None:
     if os.path.isdir(RUN_FOLDER):
         with open(path, "w") as file:
             file.write(text)
@@ -128,9 +129,15 @@ def _listed_guard() -> str:
 
 def _guard(config: Config | None) -> Iterator[Gap]:
     if not config:
-        if _ask("nft", "--version"):
-            yield Gap("its tables of nftables remain", NFT, removing(NAMES_TABLE) + removing(GUARD_TABLE))
-    elif _saved(WRITTEN) != table(config) + _listed_guard():
+        if tables := _ask("nft", "list", "tables"):
+            # A kernel may lack the family bridge.
+            of_policy = removing_policy() * (POLICY_TABLE in tables)
+            yield Gap(
+                "its tables of nftables remain",
+                NFT,
+                removing(NAMES_TABLE) + removing(GUARD_TABLE) + of_policy,
+            )
+    elif saved(WRITTEN) != table(config) + _listed_guard():
         yield Gap(
             f"the table {GUARD_TABLE} of nftables is missing or changed", NFT, table(config), vital=True
         )
@@ -176,7 +183,7 @@ def _zone(config: Config | None) -> Iterator[Gap]:
     """firewalld rejects what is forwarded from one zone to another. Only its running state changes."""
     if os.path.isdir("/etc/firewalld") and (listed := _ask(*ZONES, "getSources", "s", "trusted")):
         found, wanted = re.findall(r'"([^"]+)"', listed), config.ranges if config else ()
-        for old in (one for one in _saved(ZONED).split() if one in found and one not in wanted):
+        for old in (one for one in saved(ZONED).split() if one in found and one not in wanted):
             yield Gap(f"firewalld still trusts {old}", (*ZONES, "removeSource", "ss", "trusted", old))
         for new in (one for one in wanted if one not in found):
             yield Gap(f"firewalld does not trust {new}", (*ZONES, "addSource", "ss", "trusted", new))

@@ -45,8 +45,13 @@ def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, s
         return ROUTED, f"{name} has a slice of it already"
     if any(network.routed for network in existing):
         return ROUTED, "its bridges are there already"
-    if (fleet.network.ipv6 or fleet.routed.mode == "direct") and not existing:
-        return ROUTED, f"no other backend has {'IPv6' if fleet.network.ipv6 else 'direct routes'}"
+    only = {
+        "IPv6": fleet.network.ipv6,
+        "direct routes": fleet.routed.mode == "direct",
+        "a policy": fleet.policy,
+    }
+    if not existing and (feature := next((what for what, wanted in only.items() if wanted), "")):
+        return ROUTED, f"no other backend has {feature}"
     for name in fleet.names:
         if kind := placement.kind_known_to(hosts[name]):
             return kind, f"{name} uses a cluster store already"

@@ -11,6 +11,7 @@ from functools import cached_property
 from ipaddress import IPv4Network
 from pathlib import Path
 
+from overweave.agent.policy import Rule
 from overweave.agent.records import PROBE_LABEL as PROBE_LABEL
 from overweave.agent.records import ROUTED_LABEL as ROUTED_LABEL
 from overweave.agent.records import Accept, Target
@@ -324,7 +325,7 @@ class Fleet:
     None if the inventory has no such list. ``tunnel``: None for an overlay whose packets are not encrypted
     between the hosts. ``monitor``: None if nobody asks for one, and no host has one. ``install_docker``:
     hosts without an engine get one. ``open_firewall``: the hosts' firewalls get the rules that the fleet
-    needs; None if nobody says so, and no host has any."""
+    needs; None if nobody says so, and no host has any. ``policy``: None leaves the hosts theirs."""
 
     hosts: tuple[Host, ...]
     network: Network = field(default_factory=Network)
@@ -339,6 +340,7 @@ class Fleet:
     install_docker: bool = False
     open_firewall: bool | None = None
     routed: Routed = field(default_factory=Routed)
+    policy: tuple[Rule, ...] | None = None
 
     @property
     def in_swarm(self) -> bool:

@@ -16,6 +16,7 @@ from .check import build_check
 from .hosts_option import split_target
 from .monitor import build_monitor
 from .networks import only_in_swarm, refuse_unknown, wanted_networks
+from .policy import build_policy
 from .schema import GivenArchive, GivenHost, GivenInventory, GivenSsh, GivenStore
 
 
@@ -48,6 +49,7 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
         backend=wanted.backend,
         swarm=model.Swarm(**dict(wanted.swarm)),
         routed=model.Routed(**dict(wanted.routed)),
+        policy=None if wanted.policy is None else build_policy(wanted.policy, tuple(wanted.hosts)),
         tunnel=model.Tunnel(wanted.underlay.port, wanted.underlay.subnet) if wanted.underlay else None,
         check=replace(build_check(wanted.check, tuple(wanted.hosts)), decided=True),
         monitor=build_monitor(wanted.monitor) if wanted.monitor else None,

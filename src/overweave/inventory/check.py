@@ -13,7 +13,7 @@ from overweave.agent.records import MOST_ITEMS, Accept, Target
 from overweave.core.model import Check
 from overweave.core.printable import one_line
 
-from .fields import HostName, Model, Text, Word, read_choice
+from .fields import HostName, Model, Text, Word, read_choice, read_listed
 from .networks import refuse_unknown
 
 MOST_TARGETS, MOST_RULES, MOST_CHARACTERS = 20, 200, 300
@@ -49,11 +49,6 @@ def _valid_finding(text: str) -> str:
     return text
 
 
-def _listed(value: object) -> object:
-    """One word stands for a list of it."""
-    return [value] if isinstance(value, str) else value
-
-
 _Short = Field(max_length=MOST_CHARACTERS)
 _Many = Field(min_length=1, max_length=MOST_ITEMS)
 _Target = Annotated[Word, AfterValidator(_valid_target)]
@@ -61,13 +56,13 @@ _Target = Annotated[Word, AfterValidator(_valid_target)]
 
 class GivenAccept(Model):
     finding: Annotated[str, BeforeValidator(read_choice), AfterValidator(_valid_finding)]
-    hosts: Annotated[list[HostName], _Many, BeforeValidator(_listed)] | None = None
-    containers: Annotated[list[Annotated[Word, _Short]], _Many, BeforeValidator(_listed)] | None = None
+    hosts: Annotated[list[HostName], _Many, BeforeValidator(read_listed)] | None = None
+    containers: Annotated[list[Annotated[Word, _Short]], _Many, BeforeValidator(read_listed)] | None = None
     reason: Annotated[Text, _Short] = ""
 
 
 class GivenCheck(Model):
-    egress: Annotated[list[_Target], Field(max_length=MOST_TARGETS), BeforeValidator(_listed)] = []
+    egress: Annotated[list[_Target], Field(max_length=MOST_TARGETS), BeforeValidator(read_listed)] = []
     accept: Annotated[list[GivenAccept], Field(max_length=MOST_RULES)] = []
 
 

@@ -79,6 +79,11 @@ def read_word(value: object) -> object:
     return str(word)
 
 
+def read_listed(value: object) -> object:
+    """One value stands for a list of it."""
+    return [value] if isinstance(value, str | int) else value
+
+
 def read_choice(value: object) -> object:
     """One of a few words, in any letter case."""
     word = read_word(value)

@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, BeforeValidator, Field, ValidationError, WithJsonSchema
 
+from overweave.agent.policy import MOST_RULES
 from overweave.core import registry
 from overweave.core.errors import InventoryError
 from overweave.core.model import (
@@ -46,6 +47,7 @@ from .hosts_option import split_target
 from .monitor import FlagOrMonitor, GivenMonitor
 from .networks import INTERFACE, GivenContainer, GivenNetwork, GivenSubnet
 from .plain import PLAIN_HOST
+from .policy import GivenAllow, GivenPeer, GivenRule, GivenSelector
 
 IMAGE = r"^[a-z0-9][a-zA-Z0-9_./:@-]{0,254}$"
 CALENDAR = r"[A-Za-z0-9*][A-Za-z0-9*.,:/~_ +-]{1,79}"
@@ -255,6 +257,7 @@ class GivenInventory(Model):
     store: GivenStore = GivenStore()
     swarm: GivenSwarm = GivenSwarm()
     routed: GivenRouted = GivenRouted()
+    policy: Annotated[list[GivenRule], Field(max_length=MOST_RULES)] | None = None
     images: GivenImages = GivenImages()
     networks: dict[Name, GivenNetwork] | None = None
     underlay: Annotated[GivenTunnel, _Underlay] | None = None
@@ -284,6 +287,11 @@ SECTIONS: dict[str, type[BaseModel]] = {
     "store": GivenStore,
     "store.backup": GivenSchedule,
     "swarm": GivenSwarm,
+    "routed": GivenRouted,
+    "policy": GivenRule,
+    "policy.allow": GivenAllow,
+    **dict.fromkeys(("policy.to", "policy.from"), GivenSelector),
+    **dict.fromkeys(("policy.allow.to", "policy.allow.from"), GivenPeer),
     "underlay": GivenTunnel,
     "check": GivenCheck,
     "check.accept": GivenAccept,
@@ -333,12 +341,13 @@ def _hint_for_blank(text: str, model: type[BaseModel]) -> str:
 
 
 def _nearest(key: str, location: tuple[int | str, ...]) -> str:
-    parents = [str(part) for part in location[:-1]]
+    parents = [part for part in location[:-1] if isinstance(part, str)]
     if parents[:1] == ["networks"]:
         del parents[1:2]  # the network's name
-    model = SECTIONS.get(".".join(parents[:2])) or SECTIONS.get(".".join(parents[:1]), GivenInventory)
+    paths = (".".join(parents[:depth]) for depth in (3, 2, 1))
+    model = next((SECTIONS[path] for path in paths if path in SECTIONS), GivenInventory)
     if hint := _hint_for_blank(key, model):
         return hint
-    known = list(model.model_fields)
+    known = [field.alias or name for name, field in model.model_fields.items()]
     close = difflib.get_close_matches(key, known, n=1)
     return f"did you mean '{close[0]}'?" if close else f"known keys: {', '.join(known)}"

@@ -32,7 +32,7 @@ CHECKS = {
     Layer.HOST: "host identity images kernel monitor move ports resources",
     Layer.ENGINE: "boot configuration engine engines journal",
     Layer.ROUTE: "addresses covered route pairs.path routed.path",
-    Layer.FIREWALL: "firewall pairs tunnel.firewall",
+    Layer.FIREWALL: "firewall pairs policy tunnel.firewall",
     Layer.TUNNEL: "tunnel",
     Layer.CONTROL: "endpoints gossip nodes routed store swarm engines.store addresses.free addresses.use",
     Layer.DATA: "containers network rows vxlan pairs.loss pairs.mtu pairs.round-trip",

@@ -13,7 +13,7 @@ from overweave.remote.facts.between.report import Port
 from overweave.remote.steps import Plan, Stage, Step, make_plan
 from overweave.remote.steps.routed import RunRouted
 
-from . import preflight, slices
+from . import policy, preflight, slices
 
 if TYPE_CHECKING:
     from overweave.overlay.doctor.checks import Check as DoctorCheck
@@ -28,12 +28,12 @@ class RoutedChecks(Checks):
     not_joined = "has no slice of the routed network"
 
     def preflight(self) -> Added[Check]:
-        return {FIRST: (preflight.hosts, preflight.members)}
+        return {FIRST: (preflight.hosts, preflight.members, policy.findings)}
 
     def doctor(self) -> Added[DoctorCheck]:
         from . import doctor
 
-        return {FIRST: (doctor.hosts, doctor.peers)}
+        return {FIRST: (doctor.hosts, doctor.peers, doctor.policies)}
 
     def ports(self, facts: FleetFacts) -> Sequence[Need]:
         matters = "containers would not resolve the names of those on other hosts"

@@ -25,7 +25,7 @@ from overweave.remote.facts.routed import CONFIG, KEY, NAME, PROGRAM, START, SUB
 from overweave.remote.steps import CreateNetwork, InstallPackages, Plan, Stage, Step, WriteSecret, make_plan
 from overweave.remote.steps.routed import RunRouted
 
-from . import network, slices
+from . import network, policy, slices
 
 PORT = 8472
 """Linux's own for VXLAN. A swarm beside it has 4789, and rules for that."""
@@ -82,6 +82,10 @@ class RoutedPlanner(planner.Planner):
             members,
             retired,
         )
+
+    @cached_property
+    def policy_changes(self) -> Mapping[str, Step]:
+        return policy.changes(self.facts)
 
     def config(self, name: str) -> Config:
         interface = self.advertise[name].interface if self.shared.mode == DIRECT else ""
@@ -149,6 +153,8 @@ def _prepare(plan: RoutedPlanner, name: str) -> Iterator[Step]:
         why = "the agents know each other by this key"
         yield WriteSecret(name, why, KEY, key, installed.has_key_file, new_folder=True)
     yield from run_agent(name, installed, plan.config(name), "its key is new" * is_new)
+    if name in plan.policy_changes:
+        yield plan.policy_changes[name]
     if not host.network(fleet.network.name) or any(step.host == name for step in plan.removals):
         spec = network.spec(fleet, plan.config(name), plan.facts.engines[name], plan.sizes[1])
         yield CreateNetwork(name, "it is the host's slice of the network", fleet.network.name, spec)

@@ -12,10 +12,10 @@ from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
 from overweave.overlay.proof.place import running_anchors
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.routed import NAME
+from overweave.remote.facts.routed import GATE, NAME
 from overweave.remote.steps import some
 
-from . import slices
+from . import policy, slices
 from .deploy import run_agent
 
 RECONNECT_SECONDS = 7.0
@@ -59,6 +59,21 @@ def hosts(live: Live, places: Places) -> Iterator[Fault]:
             yield Fault(
                 warning("routed.network", "its anchor does not run", matters=matters, fix=DEPLOY, host=name)
             )
+
+
+def policies(live: Live, places: Places) -> Iterator[Fault]:
+    facts = live.facts
+    rules = policy.wanted_rules(facts.fleet, facts.hosts)
+    whose = "the others'" if facts.fleet.policy is None else "the inventory's"
+    configs = slices.configs(facts.fleet, facts.hosts)
+    for name in (name for name in policy.changes(facts) if name in configs):
+        if facts.hosts[name].routed.policy != rules:
+            finding = error("policy.differs", f"its policy is not {whose}", fix=DEPLOY, host=name)
+        else:
+            seen = f"{GATE} is missing, changed or disabled"
+            matters = "if the agent fails during a boot, containers would start without the policy"
+            finding = warning("policy.gate", seen, matters=matters, fix=DEPLOY, host=name)
+        yield Fault(finding)
 
 
 def peers(live: Live, places: Places) -> Iterator[Fault]:

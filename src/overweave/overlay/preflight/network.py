@@ -22,6 +22,11 @@ def routed(facts: FleetFacts) -> Iterator[Finding]:
         yield error("network.ipv6", "Docker's overlay driver carries no IPv6 (moby#24379)", fix=fix)
     if fleet.routed.mode == "direct":
         yield error("network.mode", "Docker's overlay driver has no direct routes", fix=fix)
+    if fleet.policy:
+        matters = "published ports bypass its filters, and new containers would be open at first"
+        yield error(
+            "policy.backend", "Docker's overlay driver can't enforce a policy", matters=matters, fix=fix
+        )
 
 
 def attributes(facts: FleetFacts) -> Iterator[Finding]:

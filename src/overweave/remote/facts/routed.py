@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import field
+from functools import lru_cache
 
+from overweave.agent.policy import CLOSED, MOST_BYTES, POLICY_FILE, Rule, parse_policy
 from overweave.agent.records import parse
 from overweave.agent.routed_config import Config, parse_config
 from overweave.core.command import Result, query_file
@@ -25,16 +27,22 @@ START, PROGRAM, CONFIG, KEY = (f"{FOLDER}/{name}" for name in ("start.sh", "agen
 SUBNETS = f"{FOLDER}/tunnel.sed"
 """The tunnel edits its list of peers with this script, which adds their slices."""
 FILES = (START, PROGRAM, CONFIG, SUBNETS, UNIT_FILE)
+POLICY, GATE = POLICY_FILE, "overweave-policy.service"
+GATE_FILE = f"/etc/systemd/system/{GATE}"
+DIGESTED = (*FILES, POLICY, GATE_FILE)
 
 
 @frozen
 class RoutedFacts(ServiceFacts):
     """``config`` is None if its file is missing or damaged. ``gaps`` says what the kernel lacks. ``unheard``
-    says, by the number of a peer's slice, why the agent does not hear it."""
+    says, by the number of a peer's slice, why the agent does not hear it. ``policy`` has the rules that it
+    enforces, and with ``gate_enabled`` the engine does not start without them."""
 
     config: Config | None = None
     gaps: tuple[str, ...] = ()
     unheard: Mapping[int, str] = field(default_factory=dict)
+    policy: tuple[Rule, ...] = ()
+    gate_enabled: bool = False
 
     def is_of(self, network: str) -> bool:
         """A host has at most one routed network."""
@@ -46,6 +54,15 @@ def config_of(text: str) -> Config | None:
         return parse_config(text)
     except ValueError:
         return None
+
+
+@lru_cache(maxsize=4)
+def _policy(text: str) -> tuple[Rule, ...]:
+    """Usually all hosts have the same."""
+    try:
+        return parse_policy(text) if text else ()
+    except ValueError:
+        return CLOSED
 
 
 def _unheard(text: str) -> dict[int, str]:
@@ -62,12 +79,18 @@ SETTINGS = query_file('head -c 1048576 "$1"', CONFIG)
     SETTINGS,
     query_file('sh "$1" check 2>&1 | head -c 8192', START),
     query_file('head -c 262144 "$1"', f"{RUN_FOLDER}/state.json"),
-    *service_queries(UNIT_FILE, KEY, FILES),
+    query_file(f'head -c {MOST_BYTES} "$1"', POLICY),
+    query_file("echo yes", f"/etc/systemd/system/docker.service.requires/{GATE}"),
+    *service_queries(UNIT_FILE, KEY, DIGESTED),
 )
-def question(config: Result, gaps: Result, state: Result, *service: Result) -> RoutedFacts:
+def question(
+    config: Result, gaps: Result, state: Result, policy: Result, gate: Result, *service: Result
+) -> RoutedFacts:
     return RoutedFacts(
-        **service_fields(FILES, *service),
+        **service_fields(DIGESTED, *service),
         config=config_of(config.stdout),
         gaps=tuple(one_line(line, 200) for line in re.findall(r".+", gaps.stdout)),
         unheard=_unheard(state.stdout),
+        policy=_policy(policy.stdout),
+        gate_enabled=bool(gate.stdout),
     )

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 from dataclasses import field
 
 from overweave.core.command import Change, change_script
 from overweave.core.frozen import frozen
-from overweave.remote.facts.routed import FILES, FOLDER, KEY, PROGRAM, RUN_FOLDER, START, UNIT
+from overweave.remote.facts.routed import FILES, FOLDER, KEY, POLICY, PROGRAM, RUN_FOLDER, START, UNIT
 from overweave.remote.undo import UndoRecord, files_aside, files_back
 
 from .base import Removal
 from .files import ENABLE_UNIT, REMOVE_UNIT, FileStep, write_file
+from .policy import REMOVE_GATE
 from .unit_start import START_UNIT
 
 _RESTART = f"""\
@@ -22,8 +22,8 @@ _RESTART = f"""\
 _REMOVE = f"""\
 systemctl --quiet stop {UNIT} 2> /dev/null
 [ ! -e {START} ] || sh {START} down || exit
-rm -rf {RUN_FOLDER}
-set -- {shlex.join((UNIT, FOLDER, *(f"{path}{end}" for path in (*FILES, KEY) for end in ("", ".new"))))}
+{REMOVE_GATE}rm -rf {RUN_FOLDER}
+set -- {UNIT} {FOLDER} {" ".join(f"{path} {path}.new" for path in (*FILES, KEY, POLICY))}
 {REMOVE_UNIT}"""
 
 

@@ -1,0 +1,157 @@
+"""Keeps the kernel's tables of a policy in step with the containers, and restores them at once."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import select
+import socket
+from ipaddress import ip_address, ip_network
+from typing import TYPE_CHECKING, NamedTuple
+
+from .commands import run
+from .conntrack import Connection, forget
+from .netlink import NETFILTER, NFTABLES_GROUP, has_news, open_socket
+from .policy import Policy
+from .policy_tables import tables
+from .records import is_ip
+from .routed_config import BRIDGE, DNS_PORT, POLICY_TABLE
+from .routed_guard import removing_policy
+from .routed_path import RUN_FOLDER, save, saved
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from .routed_names import Container
+
+LOADED = f"{RUN_FOLDER}/policy"
+"""What the kernel has got last. The next agent learns from it which containers are new."""
+RESOLV_CONFS = ("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf")
+TABLE_DELETED, RETRY_SECONDS = 2, 1.0
+
+
+class View(NamedTuple):
+    """``digest`` is that of the policy's file. ``containers``: as for `tables`."""
+
+    digest: str
+    policy: Policy
+    containers: Mapping[int, Sequence[Container]]
+
+
+def is_enforced() -> bool:
+    try:
+        chains = (("inet", "passing", "judge"), ("bridge", "leaving", "drop"))
+        return all(word in run("nft", "list", "chain", f, POLICY_TABLE, name) for f, name, word in chains)
+    except OSError:
+        return False
+
+
+def close_gate(policy: Policy) -> None:
+    """Before the agent knows any container, unless the kernel still has the tables. Raises `OSError`."""
+    if policy.rules and not is_enforced():
+        run("nft", "-f", "-", text=(text := tables(policy, {}, _resolvers())))
+        os.makedirs(RUN_FOLDER, 0o700, exist_ok=True)
+        save(LOADED, saved(LOADED) or text)
+
+
+def _resolvers() -> list[str]:
+    """Up to Docker 27, an engine asks them from the container's namespace."""
+    named = (one for path in RESOLV_CONFS for one in re.findall(r"(?m)^nameserver\s+(\S+)", saved(path)))
+    return sorted({str(ip_address(one)) for one in named if is_ip(one)})
+
+
+class Enforcer:
+    """`run` has a thread of its own, so that no other command delays a new container. ``in_force`` is the
+    digest of the policy that the kernel has, None before the first one."""
+
+    def __init__(self, view: Callable[[], View | None], done: Callable[[], None]) -> None:
+        """``view`` gives None while the tables of an earlier agent are still better."""
+        self.in_force: str | None = None
+        self._view, self._done = view, done
+        self._loaded, self._is_intact, self._bridge = saved(LOADED), False, 0
+        self._woken, self._waker = socket.socketpair()
+        self._changes = open_socket(NETFILTER, NFTABLES_GROUP)
+
+    def wake(self) -> None:
+        if not select.select([self._woken], [], [], 0)[0]:
+            self._waker.send(b"!")
+
+    def run(self) -> None:
+        seconds: float | None = None
+        while True:
+            if self._woken in select.select([self._woken, self._changes], [], [], seconds)[0]:
+                self._woken.recv(4096)
+            elif seconds is None and not self._loaded:
+                has_news(self._changes)
+                continue
+            if has_news(self._changes, lambda _, message: POLICY_TABLE.encode() in message):
+                self._is_intact = False
+            try:
+                if view := self._view():
+                    self._follow(view)
+                seconds = None if self._is_intact or not view else 0
+            except OSError as e:
+                print(f"the policy can't be enforced: {e}", flush=True)
+                self._is_intact, seconds = False, RETRY_SECONDS
+
+    def _follow(self, view: View) -> None:
+        text = tables(view.policy, view.containers, _resolvers()) if view.policy.rules else ""
+        if text != self._loaded or (text and not self._is_intact):
+            if text:
+                self._show_bridge_to_judge()
+                self._forget_last_owners(view)
+            run("nft", "-f", "-", text=text or removing_policy())
+            save(LOADED, text)
+            self._loaded = text
+            # These are the reports of this very change, which deletes no table.
+            if (
+                has_news(self._changes, lambda kind, _: kind & 0xFF == TABLE_DELETED)
+                and text
+                and not is_enforced()
+            ):
+                self._is_intact = False
+                return
+        self._is_intact = True
+        if self.in_force != view.digest:
+            self.in_force = view.digest
+            self._done()
+
+    def _show_bridge_to_judge(self) -> None:
+        """Else it would not see what containers send to each other on this host, and the gate drops that."""
+        with contextlib.suppress(OSError):
+            if (bridge := socket.if_nametoindex(BRIDGE)) != self._bridge:
+                run(
+                    "ip",
+                    "link",
+                    "set",
+                    BRIDGE,
+                    "type",
+                    "bridge",
+                    "nf_call_iptables",
+                    "1",
+                    "nf_call_ip6tables",
+                    "1",
+                )
+                self._bridge = bridge
+
+    def _forget_last_owners(self, view: View) -> None:
+        """A peer that keeps sending to an address would count as the server of its last owner's connection.
+        A new container has none of its own in the network yet, except for names."""
+        config = view.policy.config
+        local = view.containers.get(config.number, ()) if self._loaded else ()
+        new = {
+            address
+            for one in local
+            if one.port and f'"{one.port}"' not in self._loaded
+            for address in one.addresses
+        }
+        ranges = [ip_network(one) for one in config.ranges]
+
+        def is_stale(connection: Connection) -> bool:
+            ends = {connection.original.source, connection.reply.source}
+            inside = all(any(ip_address(end) in whole for whole in ranges) for end in ends)
+            return inside and not new.isdisjoint(ends) and connection.reply.source_port != DNS_PORT
+
+        if new:
+            forget(new, is_stale)

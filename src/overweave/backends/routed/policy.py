@@ -1,0 +1,107 @@
+"""A routed network's policy: which one the hosts are to have, and what is wrong with it. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+from collections import Counter
+from collections.abc import Iterator, Mapping
+
+from overweave.agent.policy import HOSTS, Allow, Rule, describe, policy_text, selectors_of, terms_of
+from overweave.core.findings import Finding, error, warning
+from overweave.core.model import Fleet
+from overweave.core.printable import one_line
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.routed import GATE_FILE, POLICY
+from overweave.remote.steps import some
+from overweave.remote.steps.policy import SetPolicy, gate_unit
+
+from . import slices
+
+MOST_WARNINGS = 10
+
+
+def wanted_rules(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[Rule, ...]:
+    """Those of the inventory, with the names by which the network knows the hosts. Without any, the hosts
+    keep theirs: a command line with -H must not open the network."""
+    if fleet.policy is None:
+        found = Counter(hosts[name].routed.policy for name in fleet.names if hosts[name].routed.policy)
+        return next((rules for rules, _ in found.most_common(1)), ())
+    known = {name: config.own.name for name, config in slices.configs(fleet, hosts).items()}
+
+    def renamed(allow: Allow) -> Allow:
+        names = tuple(known.get(name, name) for name in allow.values)
+        return allow._replace(values=names) if allow.kind == HOSTS else allow
+
+    return tuple(rule._replace(allow=tuple(map(renamed, rule.allow))) for rule in fleet.policy)
+
+
+def changes(facts: FleetFacts) -> dict[str, SetPolicy]:
+    """The step of each host that does not have the wanted policy."""
+    rules = wanted_rules(facts.fleet, facts.hosts)
+    text = policy_text(rules) if rules else ""
+    files = {POLICY: text, GATE_FILE: gate_unit()} if rules else {}
+    wanted = {path: hashlib.sha256(content.encode()).hexdigest() for path, content in files.items()}
+    steps = {}
+    for name in facts.fleet.names:
+        agent = facts.hosts[name].routed
+        found = {path: agent.digests[path] for path in (POLICY, GATE_FILE) if path in agent.digests}
+        if found != wanted or (rules and not agent.gate_enabled):
+            why = _difference(agent.policy, rules)
+            steps[name] = SetPolicy(name, why, text, len(rules), POLICY in found)
+    return steps
+
+
+def _difference(old: tuple[Rule, ...], new: tuple[Rule, ...]) -> str:
+    if not old or not new:
+        return "it has none" if new else "the inventory's is empty"
+    before, after = set(old), set(new)
+    added = [str(number) for number, rule in enumerate(new, 1) if rule not in before]
+    gone = [f"{rule.direction} {one_line(describe(rule.selector), 60)}" for rule in old if rule not in after]
+    parts = [f"new: rule {some(added)}"] * bool(added) + [f"gone: {some(gone)}"] * bool(gone)
+    return "; ".join(parts) or "its files are not as wanted"
+
+
+def findings(facts: FleetFacts) -> Iterator[Finding]:
+    """Before a deployment."""
+    rules, network = wanted_rules(facts.fleet, facts.hosts), facts.fleet.network.name
+    others = slices.unnamed(facts)
+    if others and any(
+        facts.hosts[name].routed.policy != rules for name in slices.configs(facts.fleet, facts.hosts)
+    ):
+        seen = f"the policy changes, and {some(member.name for member in others)} would not learn of that"
+        yield error("policy.members", seen, fix="name all hosts")
+    if not rules:
+        return
+    attached = [
+        (name, one, terms_of(one.name, one.labels))
+        for name in facts.fleet.names
+        for one in facts.hosts[name].containers
+        if network in one.networks
+    ]
+    present = frozenset().union(*(terms for _, _, terms in attached))
+
+    def matches_any(selector: tuple[str, ...]) -> bool:
+        return present.issuperset(selector) and any(terms.issuperset(selector) for _, _, terms in attached)
+
+    idle = [
+        f"rule {number}: {one_line(describe(selector), 100)} matches no container on {network}"
+        for number, rule in enumerate(rules if not others else (), 1)
+        for selector in dict.fromkeys(selectors_of([rule]))
+        if not matches_any(selector)
+    ]
+    if len(idle) > MOST_WARNINGS:
+        idle[MOST_WARNINGS - 1 :] = [f"{len(idle) - MOST_WARNINGS + 1} more selectors match no container"]
+    for seen in idle:
+        yield warning("policy.selector", seen, fix="check its spelling; it applies to later containers, too")
+    selectors = {rule.selector for rule in rules if matches_any(rule.selector)}
+    for name, one, terms in attached:
+        if len(one.networks) > 1 and any(terms.issuperset(selector) for selector in selectors):
+            more = some(one_line(other, 60) for other in one.networks if other != network)
+            yield warning(
+                "policy.networks",
+                f"a rule selects {one.name}, which is also on {more}",
+                matters=f"the policy holds only on {network}",
+                fix="take the container off the other networks, unless that is intended",
+                host=name,
+            )
