@@ -38,6 +38,7 @@ for _ in range(2000):
     times.append(time.perf_counter() - began)
 print(1000 * sorted(times)[1000])
 """
+NOW = "adjtimex | awk '/tv_sec/ { s = $2 } /tv_usec/ { printf \"%d.%06d\\n\", s, $2 }'"
 ALIASES = 98
 """With its name and its id, a container then has 100 names."""
 
@@ -81,7 +82,6 @@ def _in_anchor(host: LabHost, program: str, *arguments: str) -> str:
 def _names(workload: Workload, runs: int) -> list[Target]:
     """From the first and the last instruction of a container. All hosts have this machine's clock."""
     first, *others = workload.hosts
-    now = "adjtimex | awk '/tv_sec/ { s = $2 } /tv_usec/ { printf \"%d.%06d\\n\", s, $2 }'"
     run = ("docker", "run", "--rm", "--network", "overweave")
     known, gone = [], []
     for name in (f"brief{number}" for number in range(runs)):
@@ -89,7 +89,7 @@ def _names(workload: Workload, runs: int) -> list[Target]:
             watching = [pool.submit(_in_anchor, host, CHANGES, name) for host in others]
             time.sleep(1)
             life = must(
-                first, *run, "--name", name, workload.fleet.images.probe, "sh", "-c", f"{now}; sleep 2; {now}"
+                first, *run, "--name", name, workload.fleet.images.probe, "sh", "-c", f"{NOW}; sleep 2; {NOW}"
             )
             seen = [[*map(float, one.result().split())] for one in watching]
         began, ended = map(float, life.split())

@@ -21,5 +21,8 @@ def run(*words: str, text: str = "") -> str:
             feed.write(text.encode())
         printed = output.read().decode(errors="replace")
     if status := os.waitpid(pid, 0)[1]:
-        raise OSError(" ".join(printed.split())[:300] or f"status {status >> 8}")
+        raise OSError(
+            " ".join(printed.split())[:300]
+            or (f"signal {status & 127}" if status & 127 else f"status {status >> 8}")
+        )
     return printed

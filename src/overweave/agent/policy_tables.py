@@ -176,20 +176,21 @@ class _Family:
         return f"{condition} {interface} . {self.ip} {end} {pairs} accept" if self.bound else ""
 
 
-def _denied() -> list[str]:
+def _denied() -> tuple[list[str], str]:
+    """The sets that record drops, and the chain that fills them."""
     sets, rules = [], ["ct direction reply drop"]
     # The probes of `check` are no news.
     rules.append("tcp window 8192 tcp option maxseg size 1200 drop")
     limits = f"flags dynamic,timeout; timeout {DROPPED_SECONDS}s; size {MOST_DROPPED};"
     for ip, family in (("ip", "ipv4"), ("ip6", "ipv6")):
         types, key = f"{family}_addr . {family}_addr . inet_proto", f"{ip} saddr . {ip} daddr . meta l4proto"
-        sets += [f"set dropped_{ip} {{ type {types} . inet_service; {limits} }}"]
-        sets += [f"set other_{ip} {{ type {types}; {limits} }}"]
+        sets += [f"dropped_{ip} {{ type {types} . inet_service; {limits} }}"]
+        sets += [f"other_{ip} {{ type {types}; {limits} }}"]
         rules += [
             f"meta l4proto {p} update @dropped_{ip} {{ {key} . {p} dport }} drop" for p in ("tcp", "udp")
         ]
         rules += [f"update @other_{ip} {{ {key} }}"]
-    return [*sets, chain("denied", [*rules, "drop"])]
+    return sets, chain("denied", [*rules, "drop"])
 
 
 def tables(
@@ -209,8 +210,9 @@ def tables(
         f"{TO_BRIDGE} {_mark(JUDGED)}",
     ]
     proxies = dict.fromkeys(rule for family in families for rule in family.proxies())
+    sets, denied = _denied()
     inet = [
-        *_denied(),
+        denied,
         chain("exempt", [f"{TO_BRIDGE} {_mark(JUDGED | UNKNOWN)}", "accept"]),
         *(one for family in families for one in family.chains),
         chain("judge", judge),
@@ -226,7 +228,7 @@ def tables(
             "filter hook output priority -5",
         ),
     ]
-    return _refilling("inet", inet) + _refilling("bridge", _gate(families))
+    return _refilling("inet", inet, sets) + _refilling("bridge", _gate(families))
 
 
 def _gate(families: Sequence[_Family]) -> list[str]:
@@ -248,7 +250,9 @@ def _gate(families: Sequence[_Family]) -> list[str]:
     ]
 
 
-def _refilling(family: str, parts: list[str]) -> str:
-    """The table itself stays, with its record of what was dropped."""
+def _refilling(family: str, chains: list[str], sets: Iterable[str] = ()) -> str:
+    """The table itself stays, with its record of what was dropped. nft 0.9.8 crashes if the block of a table
+    that it flushes has a set."""
     table = f"table {family} {POLICY_TABLE}"
-    return "\n".join((f"add {table}", f"flush {table}", f"{table} {{", *parts, "}\n"))
+    added = (f"add set {family} {POLICY_TABLE} {one}" for one in sets)
+    return "\n".join((f"add {table}", *added, f"flush {table}", f"{table} {{", *chains, "}\n"))

@@ -145,7 +145,7 @@ def _selector(given: GivenSelector) -> tuple[str, ...]:
     compose = {policy.PROJECT_LABEL: given.project, policy.SERVICE_LABEL: given.service}
     labels = (*(given.label or ()), *(f"{key}={value}" for key, value in compose.items() if value))
     terms = (*map(label_term, labels), *([name_term(given.name)] if given.name else []))
-    return tuple(dict.fromkeys(terms)) or (policy.EVERY,)
+    return tuple(sorted({*terms})) or (policy.EVERY,)
 
 
 def _peer(at: str, given: GivenPeer | None, hosts: Sequence[str]) -> Allow:
