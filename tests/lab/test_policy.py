@@ -124,7 +124,9 @@ def test_the_hosts_let_through_what_a_model_of_the_rules_says(fleet, seeds):
         parties[host, ""] = [Party("", gateway, host=host) for gateway in gateways]
     for host in ("host2", "host4"):
         serve(fleet, host)
-    others = [*parties["host2", ""], Party("", fleet.hosts[1].address, host="host2"), outside]
+    others = {host: [Party("", fleet.hosts[1].address, host="host2"), outside] for host in FLEET}
+    # Also without a policy, a host takes no connections at its slice's first address from other slices.
+    others["host2"] += parties["host2", ""]
     network = ("10.211.0.0/16", "fd4f:5700::/24")
 
     for seed in seeds:
@@ -134,7 +136,9 @@ def test_the_hosts_let_through_what_a_model_of_the_rules_says(fleet, seeds):
         targets = {
             at: [
                 (server.address, *port, policy_model.allows(policy, network, client, server, *port))
-                for client, server, port in itertools.product(its, containers + others * bool(at[1]), PORTS)
+                for client, server, port in itertools.product(
+                    its, containers + others[at[0]] * bool(at[1]), PORTS
+                )
                 if (":" in client.address) == (":" in server.address) and client != server
             ]
             for at, its in parties.items()
@@ -146,11 +150,8 @@ def test_the_hosts_let_through_what_a_model_of_the_rules_says(fleet, seeds):
         ]
         with ThreadPoolExecutor(len(targets)) as pool:
             found = {at: pool.submit(wrong, fleet, *at, its) for at, its in targets.items()}
-        assert {at: its for at, one in found.items() if (its := one.result())} == {}, (
-            seed,
-            policy,
-            containers,
-        )
+        mistakes = [f"{at}: {its}" for at, one in found.items() if (its := one.result())]
+        assert not mistakes, "\n".join(map(str, (f"seed {seed}", *policy, *containers, *mistakes)))
         for name, host in list(placed.items())[:3]:
             names = look_up(fleet, host, "example.org", "t-5", container=name)
             assert names == [[OUTSIDE], [parties["host3", "t-5"][0].address]]
