@@ -94,7 +94,7 @@ def test_what_users_intend_is_no_alarm_and_their_applications_notice_nothing(fle
 
     assert report["containers"] == 11
     assert report["probes"]["egress"] == {"passed": 9, "failed": 0, "accepted": 0}
-    assert all(counts["passed"] >= 9 for counts in report["probes"].values())
+    assert [kind for kind, counts in report["probes"].items() if counts["passed"] < 9] == ["policy"]
     assert notes(report, "probes.skipped") == [("host2", "paused was not probed: it is paused")]
     ((host, seen),) = notes(report, "ports.remote")
     assert (host, seen.partition(":")[0]) == ("host1", "port 8080 of web1 is closed to host3")

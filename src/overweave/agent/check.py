@@ -16,7 +16,7 @@ from .protocol import report
 from .records import Hop, Listing, Result, Settings, encode, parse
 from .rounds import Rounds
 from .sender import Probe, arrivals, send, watcher
-from .survey import Survey, Surveyor
+from .survey import Surveyor
 
 ENGINE_SECONDS = 30
 """A busy engine answers late about a container that starts or stops, and a check has no next round."""
@@ -33,8 +33,9 @@ class Requests:
     def survey(self) -> Listing:
         """Containers that started after the first survey are left out, so that a check comes to an end."""
         known = {endpoint.id for endpoint in self._survey.listing.endpoints}
-        now = self._surveyor.survey().containers
-        self._survey = Survey(tuple(one for one in now if any(e.id in known for e in one.endpoints)))
+        now = self._surveyor.survey()
+        kept = tuple(one for one in now.containers if any(e.id in known for e in one.endpoints))
+        self._survey = now._replace(containers=kept)
         return self._survey.listing
 
     def measure(self, others: dict[str, Any]) -> list[Result]:

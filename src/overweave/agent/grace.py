@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from .records import ACCEPTED, FAILED, PEERS, SUSPECT, Accept, Result
+from .records import ACCEPTED, FAILED, PEERS, POLICY, SUSPECT, Accept, Result
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -14,17 +14,18 @@ GRACE_SECONDS = 3.0
 NEVER = float("inf")
 
 
-def identity(result: Result) -> tuple[str, str, str]:
+def identity(result: Result) -> tuple[str, ...]:
     """The same in each round, for as long as the same containers run."""
-    return result.kind, result.source_id, result.target_id
+    at = f"{result.address} {result.port}" if result.kind == POLICY else ""
+    return result.kind, result.source_id, result.target_id, at
 
 
 class Grace:
     """``failing`` has the `identity` of each failure of the last round, with the time when it began."""
 
     def __init__(self) -> None:
-        self.failing: dict[tuple[str, str, str], float] = {}
-        self._ports: dict[tuple[str, str, str], int] = {}
+        self.failing: dict[tuple[str, ...], float] = {}
+        self._ports: dict[tuple[str, ...], int] = {}
 
     def judge(
         self, results: Sequence[tuple[Result, bool]], accepts: Sequence[Accept], now: float

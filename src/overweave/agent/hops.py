@@ -8,7 +8,20 @@ import socket
 import struct
 from typing import TYPE_CHECKING
 
-from .capture import SNAP_BYTES, TCP, UDP, Packet, ip, load_payload, mask, number_at, one_of, packet_socket
+from .capture import (
+    ETHER_IPV4,
+    ETHER_IPV6,
+    SNAP_BYTES,
+    TCP,
+    UDP,
+    Packet,
+    ip,
+    load_payload,
+    mask,
+    number_at,
+    one_of,
+    packet_socket,
+)
 from .namespaces import HOST, inside
 from .records import Hop
 from .syn_probe import ACK, SYN
@@ -19,8 +32,10 @@ if TYPE_CHECKING:
 
 OVERLAYS = "/var/run/docker/netns/*-*"
 SO_TIMESTAMPNS = 35
-SEQUENCE, ACKNOWLEDGED, INSIDE_VXLAN = 4, 8, 50
-"""Offsets in a TCP header, and that of an inner TCP header after the outer IP header."""
+SEQUENCE, ACKNOWLEDGED = 4, 8
+"""Offsets in a TCP header."""
+INSIDE_VXLAN = {ETHER_IPV4: 50, ETHER_IPV6: 70}
+"""The offset of an inner TCP header after the outer IP header."""
 
 
 def sequence(run: int, trace: int) -> int:
@@ -36,7 +51,8 @@ class Capture:
         self._sockets: dict[str, socket.socket] = {}
         filters = [
             ip(version, protocol) + load_payload(start + field) + mask(RUN_BITS) + one_of(run)
-            for version, protocol, start in ((4, TCP, 0), (4, UDP, INSIDE_VXLAN), (6, UDP, INSIDE_VXLAN))
+            for version in (4, 6)
+            for protocol, start in ((TCP, 0), *((UDP, start) for start in INSIDE_VXLAN.values()))
             for field in (SEQUENCE, ACKNOWLEDGED)
         ]
         for path in {HOST, *glob.glob(OVERLAYS), *paths}:
@@ -54,7 +70,8 @@ class Capture:
             while True:
                 data, stamps, _, (interface, _, kind, *_) = sock.recvmsg(SNAP_BYTES, 64, socket.MSG_DONTWAIT)
                 packet = Packet(data)
-                header = packet.payload[INSIDE_VXLAN:] if packet.protocol == UDP else packet.payload
+                start = INSIDE_VXLAN.get(packet.vxlan()[1], 0) if packet.protocol == UDP else 0
+                header = packet.payload[start:]
                 flags = number_at(header, 13, 1)
                 # Only the SYN itself lacks an ACK, and the reset with which the sender ends the connection.
                 reply = bool(flags & ACK)

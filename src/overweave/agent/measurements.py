@@ -1,4 +1,4 @@
-"""What a user depends on, each as a measurement: peers, names, egress and published ports.
+"""What a user depends on, each as a measurement: peers, names, egress, published ports, a policy.
 
 A measurement is a generator. It yields probes, gets their answers, and returns an `Outcome`. `run` advances
 all of them together, so that a round takes as long as its longest measurement.
@@ -15,6 +15,7 @@ from .dns import RESOLVER
 from .namespaces import HOST
 from .records import (
     EGRESS_SIZE,
+    FORBIDDEN,
     LOCAL_PORT,
     LOOKUP,
     NO_TARGET,
@@ -35,7 +36,10 @@ from .syn_probe import CLOSED, OPEN
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
 
+    from .policy import Denial
+
     Measurement = Generator[Sequence[Probe], Sequence[Answer], "Outcome"]
+    Outward = Callable[[str, int], Denial | None]
 
 DISCARD = 9
 """The port for a container that listens at none. Its kernel answers with a reset."""
@@ -46,7 +50,7 @@ ASK_THE_NEXT = ("connection refused", "REFUSED", "SERVFAIL")
 
 class Outcome(NamedTuple):
     """``problem`` is "" if it passed. ``probe`` is the one that failed; it went to ``host``, if the
-    measurement has chosen one."""
+    measurement has chosen one. ``check`` is "" if a policy leaves nothing to measure."""
 
     check: str
     problem: str = ""
@@ -74,21 +78,49 @@ def run(measurements: Sequence[Measurement]) -> list[Outcome]:
 def reach(source: Endpoint, target: Endpoint) -> Measurement:
     """A full-size SYN must get the answer that the target's sockets would give. Unlike a ping, that also
     shows a fault that only TCP has, and no firewall needs to allow it besides the application's port."""
-    good = (OPEN,) if target.ports else (OPEN, CLOSED)
-    large = [Probe(source.namespace, target.address, port, full=True) for port in target.ports or (DISCARD,)]
+    ports = target.ports or (DISCARD,)
+    outcome = yield from arrives(REACH, source.namespace, target.address, ports, listens=bool(target.ports))
+    if source.address6 and target.address6 and not outcome.problem:
+        # Many servers listen only for IPv4.
+        return (yield from arrives(REACH, source.namespace, target.address6, ports, listens=False))
+    return outcome
+
+
+def arrives(check: str, namespace: str, address: str, ports: Sequence[int], *, listens: bool) -> Measurement:
+    """One of the ports must answer; if nothing ``listens``, with a reset."""
+    good = (OPEN,) if listens else (OPEN, CLOSED)
+    # A host's route may have a larger MTU than the containers.
+    large = [Probe(namespace, address, port, full=namespace != HOST) for port in ports]
     (first,) = yield large[:1]
-    if first.source == target.address:
-        return Outcome(REACH, f"the sender has the address {target.address} itself")
+    if first.source == address:
+        return Outcome(check, f"the sender has the address {address} itself")
     if first.kind in good:
-        return Outcome(REACH)
+        return Outcome(check)
     small = [probe._replace(full=False) for probe in large]
     answers = yield large + small
     passed = [probe for probe, answer in zip(large + small, answers) if answer.kind in good]
     if not passed:
-        return Outcome(REACH, _failure(small[0], answers[len(large)]), small[0])
-    if passed[0].full:
-        return Outcome(REACH)
+        return Outcome(check, _failure(small[0], answers[len(large)]), small[0])
+    if passed[0] in large:
+        return Outcome(check)
     return Outcome(SIZE, _too_large(first), passed[0]._replace(full=True))
+
+
+def kept_out(probe: Probe, denial: Denial, *, inside: str = "", resets: bool = True) -> Measurement:
+    """A policy forbids this SYN. If its own host may answer it, only its arrival ``inside`` a namespace is a
+    hole. ``resets``: a reset shows a hole, too, because no firewall on the path would send one."""
+    if not denial.numbers:
+        return Outcome("")
+    (answer,) = yield [probe]
+    is_hole = answer.kind == OPEN or (resets and answer.kind == CLOSED)
+    if is_hole and inside:
+        (answer,) = yield [probe._replace(watch=(inside,))]
+        is_hole = bool(answer.arrived)
+    if not is_hole:
+        return Outcome(FORBIDDEN, "", probe)
+    first, *more = denial.numbers
+    rules = f"rule {first} forbids" if not more else f"rule {first} and {len(more)} more forbid"
+    return Outcome(FORBIDDEN, f"a hole: {_at(probe)} answers, which {rules}", probe)
 
 
 def resolve(source: Endpoint, resolvers: Sequence[str], target: Endpoint, stale: str = "") -> Measurement:
@@ -121,26 +153,32 @@ def _look_up(
     return resolver, answer
 
 
-def reach_fleet(namespace: str, hosts: Sequence[Host]) -> Measurement:
+def reach_fleet(namespace: str, hosts: Sequence[Host], denial: Outward | None = None) -> Measurement:
     """A container must get the answer from another host that its own host gets. So no firewall of that other
     host causes an alarm. Pings come last, because they would miss a fault that only TCP has."""
     near = hosts[:EGRESS_HOSTS]
-    (host, probe), *rest = (
+    choices = [
         *((host, Probe(HOST, host.address, host.port)) for host in near),
         *((host, Probe(HOST, host.address)) for host in near),
         *((host, Probe(HOST, host.inner_address)) for host in near if host.inner_address != host.address),
-    )
+    ]
+    allowed = [one for one in choices if not denial(one[1].address, one[1].port)] if denial else choices
+    if not allowed:
+        return Outcome("")
+    (host, probe), *rest = allowed
     # The first choice is usually answered, and each further step takes new sockets in every container.
     expected, answer = yield [probe, _large_from(namespace, probe)]
     if not expected.kind:
         answers = yield [probe for _, probe in rest]
         if not (answered := [(*choice, its) for choice, its in zip(rest, answers) if its.kind]):
             names = " or ".join(host.name for host in near)
-            return Outcome(NO_TARGET, f"its host itself gets no answer from {names}")
+            return Outcome(
+                NO_TARGET if allowed == choices else "", f"its host itself gets no answer from {names}"
+            )
         host, probe, expected = answered[0]
         (answer,) = yield [_large_from(namespace, probe)]
     outcome = yield from _like_its_host(_large_from(namespace, probe), answer, expected.kind)
-    return outcome._replace(host=host.name)
+    return outcome._replace(host=host.name, probe=outcome.probe or probe)
 
 
 def _large_from(namespace: str, of_host: Probe) -> Probe:
@@ -160,13 +198,20 @@ def _like_its_host(large: Probe, answer: Answer, expected: str) -> Measurement:
     return Outcome(TO_FLEET)
 
 
-def reach_target(namespace: str, resolvers: Sequence[str], target: Target) -> Measurement:
+def reach_target(
+    namespace: str, resolvers: Sequence[str], target: Target, denial: Outward | None = None
+) -> Measurement:
     addresses = [target.host]
     if not is_ip(target.host):
         resolver, answer = yield from _look_up(namespace, resolvers, target.host)
         if not (addresses := answer.addresses[:3]):
             return Outcome(TO_TARGET, _unresolved(target.host, resolver, answer))
-    probes = [Probe(namespace, address, target.port) for address in addresses]
+    denials = {
+        Probe(namespace, at, target.port): denial(at, target.port) if denial else None for at in addresses
+    }
+    if not (probes := [probe for probe, its in denials.items() if not its]):
+        probe, its = min((probe, its) for probe, its in denials.items() if its)
+        return (yield from kept_out(probe, its))
     answers = yield probes
     if any(answer.kind in (OPEN, REPLY) for answer in answers):
         return Outcome(TO_TARGET)

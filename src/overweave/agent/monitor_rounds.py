@@ -28,7 +28,7 @@ class Prober:
     def __init__(self, settings: Settings, surveys: Surveys, output: Output) -> None:
         self.suspects: list[Result] = []
         self._host, self._surveys, self._output = settings.host, surveys, output
-        self._rounds, self._neighbours = Rounds(settings), Neighbours(settings.others)
+        self._rounds, self._neighbours = Rounds(settings, in_turns=True), Neighbours(settings.others)
         self._started = 0.0
 
     def use(self, settings: Settings) -> None:

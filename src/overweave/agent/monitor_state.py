@@ -8,11 +8,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from .grace import identity
 from .records import (
     FAILED,
+    FORBIDDEN,
     KINDS,
     NAMES,
     NO_PEER,
     PASSED,
     PEERS,
+    POLICY,
     REMOTE_PORT,
     STATES,
     SUSPECT,
@@ -87,12 +89,15 @@ class State(NamedTuple):
             why = f"{failed} of {len(counted)} probes failed"
         else:
             why = self.why if holding and any(result.state == SUSPECT for result in counted) else ""
-        between = [r for r in counted if r.kind in (PEERS, NAMES) or r.check == NO_PEER]
+        between = [
+            r for r in counted if r.target_host and (r.kind in (PEERS, NAMES, POLICY) or r.check == NO_PEER)
+        ]
         red = {result.target_host for result in between if result.state == FAILED}
         peers = {peer: (peer, when, ok) for peer, when, ok in self.peers}
         peers.update({r.target_host: (r.target_host, now, r.target_host not in red) for r in between})
         kept = [result for result in results if result.state not in (PASSED, SUSPECT)]
-        kept.sort(key=lambda result: (result.check == REMOTE_PORT, result.state != FAILED))
+        # Holes come first: they have an alert of their own, and the metrics name only a few failures.
+        kept.sort(key=lambda r: (r.check == REMOTE_PORT, r.state != FAILED, r.check != FORBIDDEN))
         counts = Counter((result.kind, result.state) for result in counted)
         return State(
             *(self.host, why, now, seconds, containers, closed),

@@ -22,12 +22,13 @@ ROUTED_LABEL = "io.overweave.routed"
 SWARM_TASK_LABEL = "com.docker.swarm.task.id"
 """The label of a container that a swarm created. The swarm replaces it by itself, and an old one that is
 started again would run beside the new one."""
-KINDS = PEERS, NAMES, EGRESS, PORTS = "peers", "names", "egress", "ports"
+KINDS = PEERS, NAMES, EGRESS, PORTS, POLICY = "peers", "names", "egress", "ports", "policy"
 """What a user depends on. The name of each check begins with one of these."""
 REACH, SIZE, LOOKUP = "peers.reach", "peers.size", "names.lookup"
 TO_FLEET, TO_TARGET, NO_TARGET = "egress.fleet", "egress.target", "egress.unmeasured"
 EGRESS_SIZE = "egress.size"
 LOCAL_PORT, REMOTE_PORT = "ports.local", "ports.remote"
+ALLOWED, FORBIDDEN, OTHER_POLICY = "policy.allowed", "policy.forbidden", "policy.differs"
 NO_ENGINE, NO_PEER = "monitor.engine", "monitor.peer"
 STATES = PASSED, SUSPECT, FAILED, ACCEPTED = "passed", "suspect", "failed", "accepted"
 """A suspect has failed, but not for long enough: its container may be starting or stopping."""
@@ -39,8 +40,9 @@ class Endpoint(NamedTuple):
     """A running container on a network that spans the fleet.
 
     ``id`` changes when the container restarts. ``name`` is what other containers resolve, "" for nothing.
-    ``ports`` are TCP ports at which it accepts connections. ``young``: it has just started, and the other
-    hosts may not know it yet.
+    ``ports`` are TCP ports at which it accepts connections. ``young``: it or its policy is new, and the other
+    hosts may not know that yet. On a network with a policy, ``policy`` is the digest of its host's rules, and
+    ``terms`` are those of its terms that these rules have.
     """
 
     id: str = ""
@@ -53,6 +55,9 @@ class Endpoint(NamedTuple):
     name: str = ""
     ports: tuple[int, ...] = ()
     young: bool = False
+    address6: str = ""
+    policy: str = ""
+    terms: tuple[str, ...] = ()
 
 
 class Published(NamedTuple):
@@ -73,7 +78,7 @@ class Result(NamedTuple):
     """One measurement, from a container or from a host itself (``source`` is "").
 
     ``target`` is a container, or what the inventory lists. ``problem`` is "" if it passed. ``address`` and
-    ``port`` are where its SYN went, if that failed or was for a published port.
+    ``port`` are where its SYN went, if that failed or was for a host, a published port or a policy.
     """
 
     check: str = ""
@@ -232,15 +237,17 @@ def _array(value: Any, length: int) -> list[Any]:
 
 def _field(name: str, default: object, value: Any) -> object:
     if isinstance(default, tuple) and isinstance(value, list) and len(value) <= MOST_ITEMS:
-        return tuple(_field("", 0 if name == "ports" else "", item) for item in value)
+        return tuple(_field(name, 0 if name == "ports" else "", item) for item in value)
     if type(value) is type(default):
         if isinstance(value, int) and 0 <= value <= 0xFFFF:
             return value
         # A socket would take anything but an address for a name, and resolve it.
-        is_text = not value or not name.endswith("address")
-        if isinstance(value, str) and len(value) <= MOST_CHARACTERS and (is_text or is_ip(value)):
+        is_text = not value or "address" not in name
+        # A term is a text of the inventory behind a prefix.
+        most = 2 * MOST_CHARACTERS if name == "terms" else MOST_CHARACTERS
+        if isinstance(value, str) and len(value) <= most and (is_text or is_ip(value)):
             return value
-    raise ValueError(f"{name or 'an item'} is not valid")
+    raise ValueError(f"{name} is not valid")
 
 
 def is_ip(text: str) -> bool:

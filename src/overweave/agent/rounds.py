@@ -4,12 +4,25 @@ from __future__ import annotations
 
 import time
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
+from .expectations import UNTESTED, Expectations, with_policy
 from .grace import Grace
 from .listeners import ANY
-from .measurements import local_port, reach, reach_fleet, reach_target, remote_port, resolve, run
+from .measurements import (
+    DISCARD,
+    kept_out,
+    local_port,
+    reach,
+    reach_fleet,
+    reach_target,
+    remote_port,
+    resolve,
+    run,
+)
+from .namespaces import HOST
 from .pairing import name_pairs, peer_pairs
+from .planned import Planned, aimed, subject_of
 from .proxies import Proxies
 from .records import (
     EGRESS,
@@ -17,28 +30,25 @@ from .records import (
     NAMES,
     NO_TARGET,
     PEERS,
+    POLICY,
     PORTS,
     Endpoint,
     Listing,
     Published,
     Result,
     Settings,
+    is_ip,
 )
+from .sender import Probe
 from .survey import Container, Survey
+from .trial_rounds import TrialRounds, through_proxy
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
 
-    from .measurements import Measurement
     from .pairing import Pair
 
 LOOPBACK = {ANY: "127.0.0.1", "::": "::1"}
-
-
-class _Planned(NamedTuple):
-    subject: Result
-    measurement: Measurement
-    young: bool
 
 
 def stale_entries(survey: Survey, endpoints: Iterable[Endpoint]) -> Iterator[tuple[Pair, str]]:
@@ -58,8 +68,9 @@ def stale_entries(survey: Survey, endpoints: Iterable[Endpoint]) -> Iterator[tup
 
 
 class Rounds:
-    def __init__(self, settings: Settings, kinds: Collection[str] = KINDS) -> None:
+    def __init__(self, settings: Settings, kinds: Collection[str] = KINDS, *, in_turns: bool = False) -> None:
         self._kinds, self._proxies, self._grace = kinds, Proxies(), Grace()
+        self._trials = TrialRounds(settings.host, in_turns=in_turns)
         self.use(settings)
 
     def use(self, settings: Settings) -> None:
@@ -73,10 +84,11 @@ class Rounds:
         count only if they last. ``briefly``: see `peer_pairs`."""
         started = time.monotonic()
         planned = [one for one in self._plan(survey, others, briefly) if one.subject.kind in self._kinds]
-        results = [(result, False) for result in more]
+        differing = self._trials.other_policies(survey.listing, others, started)
+        results = [(result, False) for result in (*more, *differing)]
         for (subject, _, young), outcome in zip(planned, run([one.measurement for one in planned])):
             # The inventory's targets measure egress, too.
-            if outcome.check == NO_TARGET and self._settings.targets:
+            if not outcome.check or (outcome.check == NO_TARGET and self._settings.targets):
                 continue
             probe, host = outcome.probe, outcome.host or subject.target_host
             result = subject._replace(check=outcome.check, problem=outcome.problem, target_host=host)
@@ -85,67 +97,97 @@ class Rounds:
             results.append((result, young))
         return self._grace.judge(results, self._settings.accepts, started)
 
-    def _plan(self, survey: Survey, others: Mapping[str, Listing], briefly: str) -> Iterator[_Planned]:
-        own = survey.listing
+    def _plan(self, survey: Survey, others: Mapping[str, Listing], briefly: str) -> Iterator[Planned]:
+        own, expected = survey.listing, survey.expected
         resolvers = {e.id: one.resolvers for one in survey.containers for e in one.endpoints}
         endpoints = {e.id: e for one in (*others.values(), own) for e in one.endpoints}
         stale = dict(stale_entries(survey, endpoints.values()))
         chosen = {PEERS: peer_pairs(own, others, briefly), NAMES: [*stale, *name_pairs(own, others.values())]}
         for kind, pairs in chosen.items():
             for source, to in self._with_failing(kind, pairs, endpoints):
-                subject = _aimed(_subject(kind, source), to)._replace(network=source.network)
-                measurement = (
-                    reach(source, to)
-                    if kind == PEERS
-                    else resolve(source, resolvers[source.id], to, stale.get((source, to), ""))
-                )
-                yield _Planned(subject, measurement, source.young or to.young)
+                if kind == NAMES:
+                    measurement = resolve(source, resolvers[source.id], to, stale.get((source, to), ""))
+                elif allowed := _as_allowed(expected, source, to):
+                    measurement = reach(source, allowed)
+                else:
+                    continue
+                subject = aimed(subject_of(kind, source), to)._replace(network=source.network)
+                yield Planned(subject, measurement, source.young or to.young)
         self._proxies.next_round(own.published)
         for container in survey.containers:
-            yield from self._egress(container) if container.egress else ()
-            yield from self._local_ports(container)
-        yield from self._remote_ports(others)
+            yield from self._egress(container, expected) if container.egress else ()
+            yield from self._local_ports(container, own, expected)
+        yield from self._remote_ports(others, expected)
+        if expected and POLICY in self._kinds:
+            yield from self._trials.plan(expected, own, others.values(), self._grace.failing)
 
     def _with_failing(self, kind: str, pairs: list[Pair], endpoints: Mapping[str, Endpoint]) -> list[Pair]:
         """When containers come and go, the others pair up differently. A pair that fails has to stay."""
-        ends = ((endpoints.get(a), endpoints.get(b)) for its, a, b in self._grace.failing if its == kind)
+        ends = ((endpoints.get(a), endpoints.get(b)) for its, a, b, _ in self._grace.failing if its == kind)
         failing = [(source, to) for source, to in ends if source and to and (kind == PEERS or to.name)]
         return [(source, to) for source, to in dict.fromkeys(pairs + failing) if source.id != to.id]
 
-    def _egress(self, container: Container) -> Iterator[_Planned]:
+    def _egress(self, container: Container, expected: Expectations | None) -> Iterator[Planned]:
         own = container.endpoints[0]
-        subject = _subject(EGRESS, own)
-        if self._outside:
-            yield _Planned(subject, reach_fleet(own.namespace, self._outside), own.young)
+        subject, denial, resolves = subject_of(EGRESS, own), None, True
+        if expected and (client := with_policy(container.endpoints, container.outward)):
+            denial, resolves = (
+                partial(expected.outward, client),
+                expected.resolves(client, container.upstream),
+            )
+        for host in self._outside[:1]:
+            yield Planned(subject, reach_fleet(own.namespace, self._outside, denial), own.young)
+            if denial and (denied := denial(host.address, host.port)):
+                closed = kept_out(Probe(own.namespace, host.address, host.port), denied)
+                yield Planned(subject._replace(target_host=host.name, target_id=host.name), closed, own.young)
         for target in self._settings.targets:
-            named = subject._replace(target=str(target), target_id=str(target))
-            yield _Planned(named, reach_target(own.namespace, container.resolvers, target), own.young)
+            if resolves or is_ip(target.host):
+                named = subject._replace(target=str(target), target_id=str(target))
+                yield Planned(
+                    named, reach_target(own.namespace, container.resolvers, target, denial), own.young
+                )
 
-    def _local_ports(self, container: Container) -> Iterator[_Planned]:
+    def _local_ports(
+        self, container: Container, own: Listing, expected: Expectations | None
+    ) -> Iterator[Planned]:
         namespace = container.endpoints[0].namespace
         for port in container.published:
             outer = [self._settings.own.address] if port.address == ANY else []
             for address in filter(None, (*outer, LOOPBACK.get(port.address, port.address))):
                 measurement = local_port(address, port, namespace, partial(self._proxies.target, port))
-                yield _Planned(self._to_port(port, address), measurement, port.young)
+                if expected and (server := with_policy(container.endpoints, port.inner_address)):
+                    yield from through_proxy(expected, own, server, port, address)
+                    if denied := expected.by_own_host(server, address, port.inner_port):
+                        measurement = kept_out(Probe(HOST, address, port.port), denied, inside=namespace)
+                yield Planned(self._to_port(port, address), measurement, port.young)
 
-    def _remote_ports(self, others: Mapping[str, Listing]) -> Iterator[_Planned]:
+    def _remote_ports(
+        self, others: Mapping[str, Listing], expected: Expectations | None
+    ) -> Iterator[Planned]:
         """Those of the next host in the ring. Other addresses than its own may mean this host, too."""
+        own = self._settings.own.address
         for host in self._outside[:1]:
-            for port in others.get(host.name, Listing()).published:
-                if port.address in (ANY, host.address):
-                    subject = self._to_port(port, host.address)
-                    yield _Planned(subject, remote_port(host.address, port.port), port.young)
+            listing = others.get(host.name, Listing())
+            for port in (port for port in listing.published if port.address in (ANY, host.address)):
+                measurement = remote_port(host.address, port.port)
+                if (server := with_policy(listing.endpoints, port.inner_address)) and server.terms:
+                    if not (own and expected and server.policy == expected.digest):
+                        continue
+                    if denied := expected.denial(own, server, port.inner_port):
+                        # With a tunnel, a host may be behind a router, whose address the policy would see.
+                        denied = denied if host.address == host.inner_address else UNTESTED
+                        measurement = kept_out(Probe(HOST, host.address, port.port), denied, resets=False)
+                yield Planned(self._to_port(port, host.address), measurement, port.young)
 
     def _to_port(self, port: Published, address: str) -> Result:
-        return _aimed(
-            Result(PORTS, source_host=self._settings.host, source_id=f"{address}:{port.port}"), port
-        )
+        return aimed(Result(PORTS, source_host=self._settings.host, source_id=f"{address}:{port.port}"), port)
 
 
-def _subject(kind: str, source: Endpoint) -> Result:
-    return Result(kind, source_host=source.host, source=source.container, source_id=source.id)
-
-
-def _aimed(subject: Result, target: Endpoint | Published) -> Result:
-    return subject._replace(target_host=target.host, target=target.container, target_id=target.id)
+def _as_allowed(expected: Expectations | None, source: Endpoint, to: Endpoint) -> Endpoint | None:
+    """The target with only the ports that the source may reach; None if there is none, or that is unknown."""
+    if not (source.terms or to.terms):
+        return to
+    if not expected or source.policy != to.policy:
+        return None
+    ports = tuple(port for port in to.ports or (DISCARD,) if not expected.denial(source, to, port))
+    return to._replace(ports=to.ports and ports) if ports else None

@@ -8,7 +8,7 @@ import struct
 
 from .sockets import family_of
 
-IP_MTU = 14
+IP_MTU, IPV6_MTU = 14, 24
 NLMSG_ERROR, RTM_GETROUTE, REQUEST = 2, 26, 1
 RTA_DST, RTA_IP_PROTO, RTA_DPORT = 1, 27, 29
 
@@ -17,8 +17,10 @@ def route(address: str) -> tuple[str, int]:
     """The source address and the MTU. Raises `OSError`."""
     with socket.socket(family_of(address), socket.SOCK_DGRAM) as sock:
         sock.connect((address, 9))
-        mtu = sock.getsockopt(socket.IPPROTO_IP, IP_MTU) if sock.family == socket.AF_INET else 0
-        return sock.getsockname()[0], mtu
+        option = (
+            (socket.IPPROTO_IP, IP_MTU) if sock.family == socket.AF_INET else (socket.IPPROTO_IPV6, IPV6_MTU)
+        )
+        return sock.getsockname()[0], sock.getsockopt(*option)
 
 
 def route_socket() -> socket.socket:

@@ -19,7 +19,7 @@ from .capture import ICMP, TCP, load_payload, mask, number_at, one_of, raw_socke
 from .dns import HEADER, RECURSE, addresses_in, query
 from .loop import Loop
 from .namespaces import inside
-from .packets import IPV4_HEADER, echo_request, ip_payload
+from .packets import IPV4_HEADER, IPV6_HEADER, echo_request, ip_payload
 from .ping import ECHO_REPLY, SMALL
 from .routing import route, route_connection, route_socket
 from .sockets import family_of, never_fragment, payloads, received
@@ -37,6 +37,8 @@ TRUNCATED = 2
 RCODES = {0: "no address", 2: "SERVFAIL", 3: "NXDOMAIN", 5: "REFUSED"}
 MOST_NAMESPACES, MOST_IN_ONE = 100, 100
 """Of one batch. A process may have only 1024 files, and a longer burst overflows the resolver's socket."""
+SMALL_SYNS = 5
+"""So many count as one probe. Each batch waits in full for those that a policy drops."""
 
 
 class Probe(NamedTuple):
@@ -84,11 +86,12 @@ def batches(probes: Iterable[Probe]) -> Iterator[list[Probe]]:
         load: Counter[str] = Counter()
         for probe in waiting:
             full = len(load) >= MOST_NAMESPACES and probe.namespace not in load
-            if full or load[probe.namespace] >= MOST_IN_ONE:
+            if full or load[probe.namespace] >= MOST_IN_ONE * SMALL_SYNS:
                 later.append(probe)
             else:
                 batch.append(probe)
-                load[probe.namespace] += 1
+                is_small = probe.port and not (probe.name or probe.full or probe.watch)
+                load[probe.namespace] += 1 if is_small else SMALL_SYNS
         yield batch
         waiting = later
 
@@ -186,6 +189,7 @@ class _Batch:
 
     def _open_syns(self, probes: dict[int, Probe]) -> None:
         for family in {family_of(probe.address) for probe in probes.values()}:
+            header = IPV4_HEADER if family == socket.AF_INET else IPV6_HEADER
             ports: list[int] = []
             packets: dict[Probe, bytes] = {}
             by_ends: dict[tuple[str, int, int], Probe] = {}
@@ -199,7 +203,7 @@ class _Batch:
                     ports.append(port := held.getsockname()[1])
                 by_ends[(*target, port)] = probe
                 sequence = probe.sequence or self._run + number
-                packets[probe] = syn((answer.source, port), target, sequence, answer.size - IPV4_HEADER)
+                packets[probe] = syn((answer.source, port), target, sequence, answer.size - header)
             raw = self._keep(raw_socket(family, TCP, load_payload(2, 2) + one_of(*ports), early=True))
             never_fragment(raw)
             self._loop.on_readable(raw, partial(self._read_syns, raw, by_ends))

@@ -12,8 +12,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .dns import RESOLVER
 from .engine import Engine, EngineError
+from .expectations import Deployed, Expectations
 from .listeners import ANY, listeners
 from .namespaces import inside
+from .policy import terms_of
 from .records import PROBE_LABEL, ROUTED_LABEL, SWARM_TASK_LABEL, Endpoint, Listing, Published, is_ip
 from .routing import route
 from .sender import Probe, send
@@ -37,22 +39,26 @@ UNROUTED = "192.0.2.1"
 
 class Container(NamedTuple):
     """``egress``: its host routes it to the outside. ``resolvers`` are the name servers of its resolv.conf.
-    ``pinned`` are names with their addresses that somebody other than Docker has put into its /etc/hosts."""
+    ``pinned`` are names with their addresses that somebody other than Docker has put into its /etc/hosts.
+    On a routed network, ``outward`` is the address of its default route, and ``upstream`` its --dns."""
 
     endpoints: tuple[Endpoint, ...]
     published: tuple[Published, ...]
     egress: bool
     resolvers: tuple[str, ...] = ()
     pinned: tuple[tuple[str, str], ...] = ()
+    outward: str = ""
+    upstream: tuple[str, ...] = ()
 
 
 class Survey(NamedTuple):
     """``skipped`` are containers that are not probed, each with the reason. ``on_mesh`` counts those that
-    publish ports through a swarm's routing mesh."""
+    publish ports through a swarm's routing mesh. ``expected`` is None on a host without a policy."""
 
     containers: tuple[Container, ...] = ()
     skipped: tuple[tuple[str, str], ...] = ()
     on_mesh: int = 0
+    expected: Expectations | None = None
 
     @property
     def listing(self) -> Listing:
@@ -70,6 +76,7 @@ class _Network(NamedTuple):
     routed_by_host: bool
     bypasses_host: bool
     ingress: bool
+    is_routed: bool
 
 
 class _Inspected(NamedTuple):
@@ -85,6 +92,7 @@ class _Inspected(NamedTuple):
     is_task: bool
     own_kernel: bool
     on_mesh: bool
+    terms: frozenset[str]
 
 
 class Surveyor:
@@ -95,6 +103,7 @@ class Surveyor:
         self._host, self._label, self._engine = host, label, Engine(seconds)
         self._inspected: dict[tuple[str, ...], _Inspected | None] = {}
         self._networks: dict[str, _Network] = {}
+        self._deployed = Deployed()
 
     def survey(self) -> Survey:
         """Raises `EngineError`."""
@@ -128,8 +137,10 @@ class Surveyor:
             self._networks.clear()
         running.sort(key=lambda one: one.container.endpoints[0].container)
         unnamed = _inactive_tasks(running)
-        containers = tuple(_current(one, unnamed) for one in running)
-        return Survey(containers, tuple(skipped), sum(one.on_mesh for one in running))
+        expected = self._deployed.read()
+        is_new = time.monotonic() - self._deployed.changed < YOUNG_SECONDS
+        containers = tuple(_current(one, unnamed, expected, new_policy=is_new) for one in running)
+        return Survey(containers, tuple(skipped), sum(one.on_mesh for one in running), expected)
 
     def _network(self, network_id: str) -> _Network:
         if network_id not in self._networks:
@@ -142,6 +153,7 @@ class Surveyor:
                 routed_by_host=driver in ("overlay", "bridge") and is_open,
                 bypasses_host=driver in ("macvlan", "ipvlan") and is_open,
                 ingress=bool(raw.get("Ingress")),
+                is_routed=bool(routed),
             )
         return self._networks[network_id]
 
@@ -155,6 +167,8 @@ class Surveyor:
         settings, name = raw["NetworkSettings"], raw["Name"].lstrip("/")
         joined = {network: e for network, e in sorted(settings["Networks"].items()) if e["EndpointID"]}
         networks = {network: self._network(e["NetworkID"]) for network, e in joined.items()}
+        sysctls = (raw["HostConfig"].get("Sysctls") or {}).items()
+        has_ipv6 = not any(key.endswith("disable_ipv6") and value != "0" for key, value in sysctls)
         endpoints = tuple(
             Endpoint(
                 e["EndpointID"][:12],
@@ -165,6 +179,7 @@ class Surveyor:
                 networks[network].id,
                 e["IPAddress"],
                 dns_name(name, container_id, network, knows_all_names="DNSNames" in e),
+                address6=e["GlobalIPv6Address"] if networks[network].is_routed and has_ipv6 else "",
             )
             for network, e in joined.items()
             if networks[network].spans and e["IPAddress"]
@@ -175,8 +190,12 @@ class Surveyor:
         egress = any(n.routed_by_host for n in kinds) and not any(n.bypasses_host for n in kinds)
         ports = {int(key[:-4]): bindings or () for key, bindings in exposed if key.endswith("/tcp")}
         extra = (re.split("[:=]", entry)[0] for entry in raw["HostConfig"].get("ExtraHosts") or ())
+        is_routed, labels = any(n.is_routed for n in kinds), raw["Config"]["Labels"] or {}
+        outward = _outward(endpoints[0]) if is_routed or any(ports.values()) else ""
+        published = tuple(_published(endpoints[0], ports, outward))
+        upstream = tuple(filter(is_ip, raw["HostConfig"].get("Dns") or ()))
         return _Inspected(
-            Container(endpoints, tuple(_published(endpoints[0], ports)), egress),
+            Container(endpoints, published, egress, outward=outward, upstream=upstream),
             raw["State"]["Pid"],
             datetime.fromisoformat(raw["State"]["StartedAt"][:19] + "+00:00").timestamp(),
             raw["ResolvConfPath"],
@@ -184,9 +203,10 @@ class Surveyor:
             "" if raw["HostConfig"].get("Links") else raw["HostsPath"],
             frozenset((raw["Config"]["Hostname"], "localhost", *extra)),
             frozenset(ports),
-            SWARM_TASK_LABEL in (raw["Config"]["Labels"] or ()),
+            SWARM_TASK_LABEL in labels,
             bool(OWN_KERNEL.search(raw["HostConfig"].get("Runtime") or "")),
             any(n.ingress for n in kinds),
+            terms_of(name, labels) if is_routed else frozenset(),
         )
 
 
@@ -201,12 +221,14 @@ def dns_name(name: str, container_id: str, network: str, *, knows_all_names: boo
     return next((n for n in choices if len(n) < 254 and re.fullmatch(r"([\w-]{1,63}\.)+", f"{n}.")), "")
 
 
-def _published(own: Endpoint, ports: dict[int, Any]) -> Iterator[Published]:
-    """The engine maps ports to the interface that has the container's default route."""
-    inner = ""
-    if any(ports.values()):
-        with contextlib.suppress(OSError), inside(own.namespace):
-            inner = route(UNROUTED)[0]
+def _outward(own: Endpoint) -> str:
+    with contextlib.suppress(OSError), inside(own.namespace):
+        return route(UNROUTED)[0]
+    return ""
+
+
+def _published(own: Endpoint, ports: dict[int, Any], inner: str) -> Iterator[Published]:
+    """The engine maps ports to ``inner``, the address of the container's default route."""
     for inner_port, bindings in sorted(ports.items()):
         bound = {(at["HostIp"] or ANY, int(at["HostPort"])) for at in bindings if at["HostPort"]}
         for address, port in sorted(bound):
@@ -227,16 +249,20 @@ def _inactive_tasks(running: Iterable[_Inspected]) -> set[str]:
     return {endpoint.id for endpoint, probe in asked.items() if not answers[probe].addresses}
 
 
-def _current(one: _Inspected, unnamed: set[str]) -> Container:
+def _current(
+    one: _Inspected, unnamed: set[str], expected: Expectations | None, *, new_policy: bool
+) -> Container:
     listening: list[tuple[str, int]] = []
     with contextlib.suppress(OSError), inside(one.container.endpoints[0].namespace):
         listening = listeners()
-    young = abs(time.time() - one.started) < YOUNG_SECONDS
+    young = new_policy or abs(time.time() - one.started) < YOUNG_SECONDS
 
     def current(endpoint: Endpoint) -> Endpoint:
         ports = {port for address, port in listening if address in (ANY, endpoint.address)}
         first = tuple(sorted(ports, key=lambda port: (port not in one.exposed, port))[:MOST_PORTS])
         name = "" if endpoint.id in unnamed else endpoint.name
+        if expected and endpoint.network == expected.policy.config.network:
+            endpoint = endpoint._replace(policy=expected.digest, terms=expected.terms(one.terms))
         return endpoint._replace(name=name, ports=first, young=young)
 
     return one.container._replace(

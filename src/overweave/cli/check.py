@@ -34,9 +34,9 @@ def check(c: FleetContext, options: Options = REPORTING) -> None:
     Is my network fine? Measure it from each container.
 
     Probes from the network namespace of every running container on every overlay: its peers, also with
-    full-size packets, their names, its egress, and its published ports. Applications notice nothing. Adds
-    the findings of `fab doctor` and the proof of `fab validate-overlay`. Exit code 0 if everything was
-    measured and passed.
+    full-size packets, their names, its egress, and its published ports. With a policy, what it allows must
+    arrive, and what it forbids must not. Applications notice nothing. Adds the findings of `fab doctor` and
+    the proof of `fab validate-overlay`. Exit code 0 if everything was measured and passed.
 
     Example: fab check -H host1,host2
     """

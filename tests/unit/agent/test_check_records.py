@@ -113,11 +113,15 @@ def test_a_network_on_one_host_resolves_its_own_names():
 
 
 def test_batches_keep_their_limits_and_lose_no_probe():
-    probes = [Probe(f"ns{n}", "10.0.0.1", 1) for n in range(250)] + [Probe("", "::1", p) for p in range(250)]
+    probes = [Probe(f"ns{n}", "10.0.0.1", 1) for n in range(250)]
+    probes += [
+        Probe(namespace, "::1", 1 + p, full=not namespace) for namespace in ("", "small") for p in range(600)
+    ]
     made = list(batches(probes))
     assert sorted(probe for batch in made for probe in batch) == sorted(probes)
     assert max(len({probe.namespace for probe in batch}) for batch in made) == MOST_NAMESPACES
     assert max(sum(not probe.namespace for probe in batch) for batch in made) == MOST_IN_ONE
+    assert max(sum(probe.namespace == "small" for probe in batch) for batch in made) == 5 * MOST_IN_ONE
 
 
 @pytest.mark.parametrize(

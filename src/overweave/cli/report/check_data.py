@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from overweave.agent.records import ACCEPTED, FAILED, KINDS, PASSED, Result
+from overweave.overlay.check.reach import Reach
 from overweave.overlay.check.verdict import Verdict
 
 from . import data
@@ -33,7 +34,14 @@ def verdict(result: Verdict) -> Data:
             )
             for one in result.accepted
         ],
+        policy=_reach(result.reach) if result.reach else None,
         proof=data.matrix(result.proof) if result.proof else None,
+    )
+
+
+def _reach(reach: Reach) -> Data:
+    return keys(
+        reach, "groups", pairs=[keys(cell, "from to open closed holes blocked") for cell in reach.cells]
     )
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 from xml.etree.ElementTree import Element, SubElement
 
-from overweave.agent.records import ACCEPTED, FAILED, KINDS, PASSED, PORTS
+from overweave.agent.records import ACCEPTED, FAILED, PASSED, PORTS
 from overweave.core.grouping import grouped
 from overweave.core.printable import one_line
 from overweave.overlay.check.verdict import Verdict
@@ -27,7 +27,7 @@ Case = tuple[str, Sequence[Entry], str]
 
 def document(result: Verdict, network: str, at: datetime, not_asked: Sequence[str] = ()) -> str:
     root = junit.root_of(network, result.seconds)
-    suites = {kind: _probes(result, kind, not_asked) for kind in KINDS} | {
+    suites = {kind: _probes(result, kind, not_asked) for kind in result.kinds} | {
         "proof": _proof(result),
         "findings": _findings(result),
         "verdict": iter([("healthy", [] if result.healthy else [Entry("", result.summary, ())], "")]),

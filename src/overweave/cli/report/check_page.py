@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from overweave.agent.records import ACCEPTED, FAILED, KINDS, PASSED
+from overweave.agent.records import ACCEPTED, FAILED, PASSED
 from overweave.core.printable import one_line
+from overweave.overlay.check.reach import Reach
 from overweave.overlay.check.verdict import Verdict
 from overweave.overlay.proof.matrix import Matrix
 
-from . import check_entries, text
+from . import check_entries, check_reach, text
 from .html import html
 from .summed_up import split
 
@@ -32,13 +33,28 @@ def page(result: Verdict, proof: Matrix, at: datetime) -> str:
         "hosts": len(result.hosts),
         "containers": result.probed.containers,
         "probes": [
-            [kind, *(result.counts.get((kind, s), 0) for s in (FAILED, PASSED, ACCEPTED))] for kind in KINDS
+            [kind, *(result.counts.get((kind, s), 0) for s in (FAILED, PASSED, ACCEPTED))]
+            for kind in result.kinds
         ],
         "sections": [
             [title, [[entry.word, entry.title, entry.lines] for entry in entries], more]
             for title, (entries, more) in sections.items()
             if entries
         ],
+        "reach": _reach(result.reach) if result.reach else None,
         "proofRan": result.proof is not None,
     }
     return html(proof, at, check)
+
+
+def _reach(reach: Reach) -> dict[str, object]:
+    worst = check_reach.worst_first(reach)
+    groups = [group for group in reach.groups if group in worst]
+    cells = {(cell.source, cell.target): cell for cell in reach.cells}
+    return {
+        "title": check_reach.TITLE,
+        "legend": check_reach.legend(check_reach.LEGEND),
+        "groups": [check_reach.title(group) for group in groups],
+        "rows": [[check_reach.words(cells.get((a.name, b.name))) for b in groups] for a in groups],
+        "more": len(reach.groups) - len(groups),
+    }

@@ -7,18 +7,18 @@ from collections.abc import Iterator
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from overweave.agent.records import ACCEPTED, FAILED, KINDS, PASSED
+from overweave.agent.records import ACCEPTED, FAILED, PASSED
 from overweave.overlay.check.verdict import Verdict
 
-from . import check_entries, text
+from . import check_entries, check_reach, text
 from .summed_up import more
-from .terminal import Hanging
+from .terminal import Hanging, width
 
 MOST_FAILURES = 10
 
 
 def verdict(result: Verdict) -> RenderableType:
-    """What users lack, the findings that may explain it, the counts, and the verdict as the last line."""
+    """What users lack, the findings that may explain it, a policy's matrix, the counts, and the verdict."""
     failed, left = check_entries.failed(result, MOST_FAILURES)
     details = [
         *(line for entry in failed for line in _lines(entry)),
@@ -27,7 +27,8 @@ def verdict(result: Verdict) -> RenderableType:
         *(line for one in result.accepted for line in _lines(check_entries.of_accepted(one))),
     ]
     last = Text(result.summary, style="bold green" if result.healthy else "bold red")
-    return Group(*details, *([Text()] if details else []), *_counts(result), Hanging(last, 2))
+    matrix = [*check_reach.lines(result.reach, width()), Text()] if result.reach else []
+    return Group(*details, *([Text()] if details else []), *matrix, *_counts(result), Hanging(last, 2))
 
 
 def _lines(entry: check_entries.Entry) -> Iterator[RenderableType]:
@@ -38,7 +39,7 @@ def _lines(entry: check_entries.Entry) -> Iterator[RenderableType]:
 
 
 def _counts(result: Verdict) -> Iterator[Text]:
-    for kind in KINDS:
+    for kind in result.kinds:
         counts = {state: result.counts.get((kind, state), 0) for state in (FAILED, PASSED, ACCEPTED)}
         words = ", ".join(f"{count} {state}" for state, count in counts.items() if count)
         yield Text(f"{kind:<8}{words or 'nothing to probe'}", style="red" if counts[FAILED] else "")

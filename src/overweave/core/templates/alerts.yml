@@ -18,6 +18,14 @@ groups:
             {{ end -}}
             `overweave check` finds the cause, and `overweave watch` shows since when.
 
+      - alert: OverweavePolicyHole
+        expr: count by (job, instance) (overweave_probe_failed{check="policy.forbidden"})
+        labels:
+          severity: critical
+        annotations:
+          summary: "A connection that the network policy forbids gets through"
+          description: "`overweave check` shows which one, and on which host the policy does not hold."
+
       # A job of another name counts for a day after it last had a monitor's metrics.
       - alert: OverweaveMonitorDown
         expr: >-

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from overweave.agent.records import NAMES, PEERS, Endpoint
+from overweave.agent.records import FORBIDDEN, NAMES, PEERS, POLICY, Endpoint
 from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
 from overweave.core.printable import one_line
@@ -69,7 +69,7 @@ def _suspects(failure: Failure, endpoints: Mapping[str, Endpoint]) -> list[Endpo
     first, subject = failure.results[0], failure.subject
     ends = [endpoints[id_] for id_ in (first.source_id, first.target_id) if id_ in endpoints]
     if subject is None:
-        return ends
+        return [end for end in ends if end.host in failure.hosts]
     return [end for end in ends if end.host == subject.host and subject.container in ("", end.container)]
 
 
@@ -83,7 +83,7 @@ def _comparisons(
     kind, subject = failure.results[0].kind, failure.subject
     for end in suspects:
         near = sorted(working, key=lambda e: (e.network_id != end.network_id, e.host != end.host))
-        if subject is None or subject.container:
+        if failure.check != FORBIDDEN and (subject is None or subject.container):
             alike = [e for e in near if joined[_container(e)] == joined[_container(end)]]
             yield Comparison(_container(end), _first(map(_container, alike or near)), same_subnets=True)
         # With two hosts, the other end is all there is to compare with.
@@ -93,7 +93,7 @@ def _comparisons(
                 _overlay(end), _first(_overlay(e) for e in far if e.network_id == end.network_id)
             )
         # A host forwards the overlay's packets in VXLAN, and treats those of all containers alike.
-        alone = kind in (PEERS, NAMES) and subject is not None and subject.container
+        alone = kind in (PEERS, NAMES, POLICY) and subject is not None and subject.container
         yield Comparison(_host(end), _first(map(_host, far)), end.address if alone else "")
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from overweave.agent.records import EGRESS, NAMES, PEERS, PORTS, Result
+from overweave.agent.records import EGRESS, FORBIDDEN, NAMES, PEERS, POLICY, PORTS, Result
 from overweave.core.findings import Finding, Outage, Severity
 from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
@@ -17,9 +17,13 @@ FORWARDING = "kernel.forwarding"
 BELOW = {Layer.ROUTE, Layer.FIREWALL}
 LAYERS = {
     PEERS: BELOW | {Layer.TUNNEL, Layer.CONTROL, Layer.DATA},
+    POLICY: BELOW | {Layer.TUNNEL, Layer.CONTROL, Layer.DATA},
     NAMES: BELOW | {Layer.TUNNEL, Layer.CONTROL, Layer.NAMES},
 }
 """Where the cause of a failure on the overlay can be."""
+BETWEEN = PEERS, POLICY
+"""The kinds whose probes need the packets of both ends."""
+OF_HOLES = "routed.path", "routed.agent", "policy.differs"
 
 
 @frozen
@@ -67,10 +71,13 @@ class Failure:
 
 
 def subjects(result: Result) -> Iterator[Subject]:
+    """None for a hole: it is in the tables of a host, where most probes may still pass."""
+    if result.check == FORBIDDEN:
+        return
     ends = {FROM: (result.source_host, result.source), TO: (result.target_host, result.target)}
-    for direction in {EGRESS: (FROM,), PORTS: (TO,)}.get(result.kind, (FROM, TO)):
+    for direction in (FROM,) if result.kind == EGRESS else (FROM, TO) if result.source else (TO,):
         host, container = ends[direction]
-        for way in (direction, *([BOTH] if result.kind == PEERS else [])):
+        for way in (direction, *([BOTH] if result.kind in BETWEEN else [])):
             yield Subject(way, host, container, result.network)
             # What passes inside a host says nothing of its paths to the others.
             if result.kind in (EGRESS, PORTS) or result.source_host != result.target_host:
@@ -82,7 +89,7 @@ def failures(failed: Iterable[Result], passed: Iterable[Result]) -> list[Failure
     container is not blamed for having probed a broken one."""
     groups = grouped(((result.check, _job(result)), result) for result in failed)
     # A container that reaches only its own host's is still the one to blame.
-    far = (r for r in passed if r.kind != PEERS or r.source_host != r.target_host)
+    far = (r for r in passed if r.kind not in BETWEEN or r.source_host != r.target_host)
     works = {(_job(result), s) for result in far for s in subjects(result)} if groups else set()
     found = []
     for (check, job), results in groups.items():
@@ -95,17 +102,21 @@ def failures(failed: Iterable[Result], passed: Iterable[Result]) -> list[Failure
                     del left[result]
         by_hosts = grouped((_hosts(result), result) for result in left)
         found += (Failure(check, None, tuple(between)) for between in by_hosts.values())
-    return found
+    return sorted(found, key=lambda failure: failure.check != FORBIDDEN)
 
 
 def _job(result: Result) -> tuple[str, str]:
     """Probes that do the same job are compared. A probe of peers passes as one check, and fails as two."""
     if result.kind == EGRESS:
         return result.kind, result.target
-    return (result.check if result.kind == PORTS else result.kind), ""
+    return (result.check if result.kind in (PORTS, POLICY) else result.kind), ""
 
 
 def _hosts(result: Result) -> tuple[str, ...]:
+    if result.check == FORBIDDEN:
+        # Only a container's host enforces the policy.
+        ends = (result.source, result.source_host), (result.target, result.target_host)
+        return tuple(sorted({host for container, host in ends if container and host}))
     return tuple(sorted({result.source_host, *([] if result.kind == EGRESS else [result.target_host])}))
 
 
@@ -116,6 +127,10 @@ def with_cause(failure: Failure, findings: Sequence[Finding]) -> Failure:
     def fits(finding: Finding) -> bool:
         near = not finding.host or not set(hosts_of(finding)).isdisjoint(failure.hosts)
         layer, of_overlay = layer_of(finding.check), bool(breaks(finding) & (Outage.CONTROL | Outage.DATA))
+        if failure.check == FORBIDDEN:
+            return near and finding.check in OF_HOLES
+        if kind == POLICY and finding.check in OF_HOLES:
+            return near
         if kind not in LAYERS:
             return near and (finding.check.startswith("kernel") or (layer in BELOW and not of_overlay))
         return near and layer in LAYERS[kind] and (layer not in BELOW or of_overlay)

@@ -100,7 +100,11 @@ def _measure(
 ) -> list[tuple[Result, bool]]:
     """One round. Each result comes with whether its failure is intended."""
     networks = {host: {e.network_id for e in listing.endpoints} for host, listing in listings.items()}
-    others = {host: ({n: listings[n] for n in neighbours(settings[host], networks)},) for host in listings}
+    groups = {host: {e.terms: e for e in listing.endpoints if e.terms} for host, listing in listings.items()}
+    others = {}
+    for host in listings:
+        near = {name: listings[name] for name in neighbours(settings[host], networks)}
+        others[host] = (near | far_groups(settings[host], near, groups),)
     ports = {(port.id, port.port): port for listing in listings.values() for port in listing.published}
     judged = []
     for results in agents.ask("measure", others, partial(decode, Result)).values():
@@ -119,6 +123,22 @@ def neighbours(settings: Settings, networks: Mapping[str, Collection[str]]) -> l
     for network in networks[settings.host]:
         chosen.update([name for name in others if network in networks[name]][:RING])
     return [name for name in others if name in chosen]
+
+
+def far_groups(
+    settings: Settings, near: Collection[str], groups: Mapping[str, Mapping[tuple[str, ...], Endpoint]]
+) -> dict[str, Listing]:
+    """A container of each group of a policy that the ``near`` hosts lack, such as the fleet's one database.
+    ``groups`` has one container of each group on each host."""
+    met = {terms for name in near for terms in groups[name]}
+    found: dict[str, Listing] = {}
+    for host in settings.others:
+        if new := {terms: one for terms, one in groups.get(host.name, {}).items() if terms not in met}:
+            found[host.name] = Listing(tuple(new.values()))
+            met.update(new)
+            if len(found) == RING:
+                break
+    return found
 
 
 def _first(answer: Any) -> tuple[Listing, list[tuple[str, str]], int]:

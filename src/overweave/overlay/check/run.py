@@ -7,7 +7,7 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial
 
-from overweave.agent.records import FAILED, LOCAL_PORT, PASSED, REMOTE_PORT, Result
+from overweave.agent.records import FAILED, FORBIDDEN, LOCAL_PORT, PASSED, REMOTE_PORT, Result
 from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
 from overweave.core.findings import Finding, error
 from overweave.core.not_asked import NotAsked
@@ -29,6 +29,7 @@ from .diverted_ports import with_diverted
 from .failures import Failure, failures, with_cause
 from .last_hop import last_hops
 from .probes import Probed, probe
+from .reach import named_hosts, reach
 from .verdict import Verdict, accept, of_doctor, of_probes, of_proof
 
 CHOICE = Choice(names=(*OVERLAY_ONLY.names, ISOLATION))
@@ -58,6 +59,7 @@ def check(session: Session) -> Verdict:
         accepted,
         proof if isinstance(proof, Matrix) else None,
         session.clock.monotonic() - started,
+        reach(probed.results, probed.endpoints, named_hosts(facts)),
     )
 
 
@@ -88,7 +90,7 @@ def _with_rule(result: Result, rules: Mapping[tuple[str, int], str]) -> Result:
 def _explained(session: Session, agents: Agents, found: Sequence[Failure], probed: Probed) -> list[Failure]:
     session.progress("", "following the probes that failed, and comparing their ends with others")
     endpoints = {endpoint.id: endpoint for endpoint in probed.endpoints}
-    hops = last_hops(agents, [failure.results[0] for failure in found], endpoints)
+    hops = last_hops(agents, [f.results[0] for f in found if f.check != FORBIDDEN], endpoints)
     return [
         replace(failure, last_hop=hops.get(failure.results[0], ""), differences=unlike)
         for failure, unlike in zip(found, differences(session, found, endpoints), strict=True)

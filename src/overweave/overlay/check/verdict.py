@@ -8,7 +8,19 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 
-from overweave.agent.records import ACCEPTED, FAILED, NO_TARGET, PASSED, REMOTE_PORT, SUSPECT, Accept, Result
+from overweave.agent.records import (
+    ACCEPTED,
+    FAILED,
+    FORBIDDEN,
+    KINDS,
+    NO_TARGET,
+    PASSED,
+    POLICY,
+    REMOTE_PORT,
+    SUSPECT,
+    Accept,
+    Result,
+)
 from overweave.core.findings import Finding, Severity, error, note
 from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
@@ -16,13 +28,16 @@ from overweave.core.printable import one_line
 from overweave.core.wording import counted
 from overweave.overlay.proof.matrix import Matrix
 from overweave.remote.agent import NO_PYTHON
+from overweave.remote.facts.routed import NAME as AGENT
 
 from .failures import Failure
 from .probes import Probed
+from .reach import Reach
 
 DRAINED = "swarm.availability"
 FIXES = {
-    NO_TARGET: "list an address that containers must reach: `check: {egress: HOST:PORT}` in the inventory"
+    NO_TARGET: "list an address that containers must reach: `check: {egress: HOST:PORT}` in the inventory",
+    FORBIDDEN: f"`systemctl restart {AGENT}` there writes the policy's tables again",
 }
 
 
@@ -38,7 +53,7 @@ class Accepted:
 @frozen
 class Verdict:
     """``hosts`` are all of the fleet, also those that did not answer. ``proof`` is None if it could not run;
-    a finding then says why."""
+    a finding then says why. ``reach`` is None without a policy."""
 
     hosts: tuple[str, ...]
     probed: Probed
@@ -47,6 +62,12 @@ class Verdict:
     accepted: tuple[Accepted, ...]
     proof: Matrix | None
     seconds: float
+    reach: Reach | None = None
+
+    @property
+    def kinds(self) -> tuple[str, ...]:
+        """Those that people are shown."""
+        return tuple(kind for kind in KINDS if kind != POLICY or self.reach)
 
     @property
     def errors(self) -> tuple[Finding, ...]:
@@ -72,6 +93,7 @@ class Verdict:
             )
         failed = sum(len(failure.results) for failure in self.failures)
         parts = (
+            "the policy has a hole" if any(failure.check == FORBIDDEN for failure in self.failures) else "",
             f"{counted(failed, 'probe')} failed" if failed else "",
             "the proof is red" if self.proof and self.proof.failed else "",
             counted(len(self.errors), "error") if self.errors else "",

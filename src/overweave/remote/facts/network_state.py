@@ -15,7 +15,8 @@ from .question import Question
 LIMIT = 200_000
 """Bytes that are read of one namespace."""
 INDIVIDUAL = re.compile(
-    r"""(?:[0-9a-f]{2}:){5}[0-9a-f]{2} | \b\d+(?:\.\d+){3}(?::\d+)? | \bveth\w+ | \bbr-[0-9a-f]{12} | @\w+
+    r"""(?:[0-9a-f]{2}:){5}[0-9a-f]{2} | \b\d+(?:\.\d+){3}(?::\d+)? | \b[0-9a-f]{4}:[0-9a-f]*:[0-9a-f:]*
+    | \bveth\w+ | \bbr-[0-9a-f]{12} | @\w+
     | (?:(?<=\beth) | (?<=\bvxlan) | (?<=port\ )
     | (?<=netnsid\ ) | (?<=refcnt\ ) | (?<=reqid\ ) | (?<=\ :))\d+""",
     re.VERBOSE,
@@ -28,8 +29,14 @@ DECIDES_NOTHING = re.compile(r"|\}|COMMIT|#.*|:\S+ (ACCEPT|-) .*|type .* policy 
 NOISE = re.compile(
     r"^\d+: | \[\d+:\d+\]| valid_lft.*| qdisc noqueue| (mode DEFAULT )?group default.*?(?= link/)| brd \S+"
 )
+SET = re.compile(r"\{ ([^{}]*) \}")
 PORT_SETTING = re.compile(r"\b(?:state \w+|\w+ (?:on|off))\b")
 OF_INTERFACE = re.compile(r"(?<=^sysctl ipv4/conf/)[^/]+")
+OF_CONTAINERS = re.compile(
+    r"table \w+ overweave_policy (?!chain )|table \w+ overweave_policy chain (\w+_ip6?_\d+ |.*"
+    r"(vmap|veth|reject with|tcp flags|dport \d+ ct direction))"
+)
+"""The lines of a policy's tables that depend on a host's containers, and its record of drops."""
 OF_IPTABLES = re.compile(r"table ip6? (filter|nat|raw|mangle|security) ")
 
 
@@ -54,7 +61,11 @@ def state_lines(text: str) -> list[str]:
             lines += (f"{source} {port[1]} {setting}" for setting in PORT_SETTING.findall(line))
         elif source == "link" and re.match(r"\d+: (veth|vxlan)", line) and " master " not in line:
             lines.append(f"{source} {NOISE.sub('', line)}, on no bridge")
-        elif not DECIDES_NOTHING.fullmatch(line) and not OF_IPTABLES.match(table):
+        elif not (
+            DECIDES_NOTHING.fullmatch(line)
+            or OF_IPTABLES.match(table)
+            or OF_CONTAINERS.match(table + chain + line)
+        ):
             lines.append(f"{source} {table}{chain}{line if source == 'rule' else NOISE.sub('', line)}")
     # An interface's sysctl that is like the one for all says nothing new.
     known = set(lines)
@@ -78,7 +89,8 @@ def compare(
 
 
 def _shape(line: str, with_subnet: bool) -> str:
-    shape = INDIVIDUAL.sub("", line)
+    # nft lists a set in the order of its hashes.
+    shape = SET.sub(lambda found: str(sorted({*found[1].split(", ")})), INDIVIDUAL.sub("", line))
     if with_subnet and (found := re.match(r"(?:address \S+ inet|route) ([\d.]+/\d+)", line)):
         with contextlib.suppress(ValueError):
             return f"{shape} {IPv4Network(found[1], strict=False)}"

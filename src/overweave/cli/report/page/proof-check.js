@@ -12,6 +12,14 @@ function probes([kind, failed, passed, accepted]) {
   return element;
 }
 
+function reach({ title, legend, groups, rows, more }) {
+  const head = make("tr", [make("th", "from \\ to"), ...groups.map((group) => make("th", group))]);
+  const body = rows.map((cells, at) => make("tr", [make("th", groups[at]), ...cells.map(([words, state]) => make("td", words, state))]));
+  const notes = [...legend, ...(more ? [`${more} more groups are in --json`] : [])].join(" \u00b7 ");
+  const table = make("div", [make("table", [make("thead", [head]), make("tbody", body)])], "map scroll");
+  return make("section", [make("h2", title), table, make("p", notes, "quiet")], "entries reach");
+}
+
 function checked(check) {
   const ofProof = check.proofRan ? `Proof: ${byId("headline").textContent}` : "Proof: it could not run";
   document.title = `${check.healthy ? "healthy" : "NOT healthy"}: ${proof.network}`;
@@ -20,7 +28,7 @@ function checked(check) {
     make("h2", title), ...entries.map(entry), ...(more ? [make("p", `\u2026 and ${more} more; all are in --json`, "quiet")] : []),
   ], "entries"));
   const numbers = [tile(["containers", check.containers, `on ${plural(check.hosts, "host")}`]), ...check.probes.map(probes)];
-  const whole = make("div", [make("dl", numbers, "numbers"), ...sections, make("h2", ofProof)]);
+  const whole = make("div", [make("dl", numbers, "numbers"), ...sections, ...(check.reach ? [reach(check.reach)] : []), make("h2", ofProof)]);
   whole.id = "checked";
   byId("numbers").before(whole);
   for (const part of document.querySelectorAll("#numbers, #filters, main, #more")) part.hidden = !check.proofRan;
