@@ -72,7 +72,7 @@ swarm:
   pool: 10.30.0.0/16          # address pool for networks without a subnet; default: a free range
 
 routed:                       # for the routed backend: docs/routed.md. What is left out stays as the hosts have it
-  mode: vxlan                 # or direct: plain routes between hosts on one link
+  mode: vxlan                 # or direct: plain routes between hosts on one link; or flannel
   port: 8472                  # UDP port of VXLAN
   slice: 24                   # prefix length of each host's slice; default: by the range and the fleet
 

@@ -27,7 +27,7 @@ CHAINS = (
     ("", "deploy store secrets reports proof diagnosis trace faults runbooks doctor data_lost boot migrate"),
     ("", MIXED),
     ("", "conformance"),
-    ("", "routed"),
+    ("", "routed flannel"),
     ("", "swarm_boot destroy_dead"),
     ("", "etcd"),
     ("", "engines"),

@@ -46,7 +46,9 @@ VXLAN_DELAY = 0.002
 class Endpoint:
     """Each public method is a command of the input."""
 
-    def __init__(self, loop: Loop, token: str, number: int, address: str, mtu: int, device: Device) -> None:
+    def __init__(
+        self, loop: Loop, token: str, number: int, address: str, mtu: int, device: Device | None
+    ) -> None:
         self._loop, self._token, self._number, self._address = loop, token, number, address
         self._mtu, self._device = mtu, device
         self._peers: dict[int, str] = {}
@@ -64,7 +66,8 @@ class Endpoint:
 
     def prepare(self) -> None:
         try:
-            self._add_pinger(VXLAN, self._device.open(self._number, self._peers), self._device.mtu)
+            if self._device:
+                self._add_pinger(VXLAN, self._device.open(self._number, self._peers), self._device.mtu)
         except OSError as error:
             report(self._token, "failed", VXLAN, error)
         try:
@@ -100,7 +103,7 @@ class Endpoint:
             pinger.read()
             for peer, arrived in pinger.arrived.items():
                 report(self._token, "arrived", plane, peer, len(arrived.small), arrived.largest)
-        if VXLAN in self._pingers:
+        if self._device and VXLAN in self._pingers:
             self._device.delete()
         report(self._token, BYE)
 
@@ -128,9 +131,9 @@ class Endpoint:
 
 def main(token: str, number: str, address: str, mtu: str, vni: str, port: str, inner_mtu: str) -> None:
     """Packets of ``mtu`` bytes have to pass on the underlay, and of ``inner_mtu`` inside VXLAN, whose frames
-    go to the UDP ``port``."""
+    go to the UDP ``port``, unless that is 0."""
     loop = Loop()
-    device = Device(vni, port, int(inner_mtu), family_of(address))
+    device = Device(vni, port, int(inner_mtu), family_of(address)) if int(port) else None
     endpoint = Endpoint(loop, token, int(number), address, int(mtu), device)
     loop.on_line(lambda command, *words: getattr(endpoint, command)(*words))
     loop.run()

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from .records import parse
 
 BRIDGE, DEVICE, TUNNEL_DEVICE = "ow-bridge", "ow-vxlan", "overweave0"
-VXLAN, DIRECT, TUNNEL = "vxlan", "direct", "tunnel"
+VXLAN, DIRECT, TUNNEL, FLANNEL = "vxlan", "direct", "tunnel", "flannel"
 VNI, ROUTE_PROTOCOL = 20311, "87"
 PEER_PORT, DNS_PORT = 9791, 5354
 MARK = 1 << 27
@@ -67,8 +67,13 @@ class Config(NamedTuple):
         return (self.subnet, self.subnet6) if self.subnet6 else (self.subnet,)
 
     @property
+    def guarded(self) -> tuple[str, ...]:
+        """What this host may keep packets from. Flannel's range has other users."""
+        return tuple(map(str, self.slices(self.number))) if self.mode == FLANNEL else self.ranges
+
+    @property
     def device(self) -> str:
-        """The interface by which packets go to other hosts."""
+        """The interface by which packets go to other hosts; "" where flannel chooses it."""
         return {VXLAN: DEVICE, TUNNEL: TUNNEL_DEVICE}.get(self.mode, self.interface)
 
     def slices(self, number: int) -> tuple[IPv4Network | IPv6Network, ...]:
@@ -98,7 +103,7 @@ def parse_config(text: str | bytes) -> Config:
             # Other hosts get these addresses, and Python takes any text for the zone of one.
             valid &= "%" not in member.address + member.address6
             valid &= type(member.name) is str and config.slices(member.number)[0].overlaps(whole)
-        if valid and config.mode in (VXLAN, DIRECT, TUNNEL) and config.own:
+        if valid and config.mode in (VXLAN, DIRECT, TUNNEL, FLANNEL) and config.own:
             return config
     except (TypeError, LookupError, AttributeError, StopIteration):
         pass

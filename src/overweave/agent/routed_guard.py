@@ -6,7 +6,7 @@ which no firewall touches. They let in what comes from the range, and what the f
 
 from __future__ import annotations
 
-from .routed_config import BRIDGE, DNS_PORT, GUARD_TABLE, MARK, POLICY_TABLE, VNI, VXLAN, Config
+from .routed_config import BRIDGE, DNS_PORT, FLANNEL, GUARD_TABLE, MARK, POLICY_TABLE, VNI, VXLAN, Config
 
 ALLOW, BLOCK = VNI, VNI + 1
 """Priorities of the IPsec policies, by which they are found again."""
@@ -29,6 +29,23 @@ def table(config: Config) -> str:
         ]
         leaving += [f'{ip} daddr {whole} oifname != {{ "lo", "{BRIDGE}", "{config.device}" }} drop']
         nat += [f'{ip} saddr {own} {ip} daddr != {whole} oifname != "{BRIDGE}" masquerade']
+    if config.mode == FLANNEL:
+        # The range has other users, and the first address of each subnet is that of flannel's own interface.
+        own, gateway = config.slices(config.number)[0], config.gateways(config.number)[0]
+        subnets = (config.slices(member.number)[0] for member in config.members)
+        fleet = f"{{ {', '.join(f'{one[1]}-{one[-1]}' for one in subnets)} }}"
+        # Only flannel's routes say by which interface another subnet arrives.
+        marking += [f"ip saddr {config.subnet} ip daddr {fleet} fib saddr . iif oif missing drop"]
+        forward, leaving = [f"ip saddr {config.subnet} accept", f"ip daddr {fleet} drop"], []
+        arriving = [
+            f"{not_local} ip {end} ct state new drop" for end in (f"saddr {fleet}", f"daddr {gateway}")
+        ]
+        # Those routes name no source, and a policy knows a host by its gateway.
+        nat += [f"ip daddr {fleet} ip daddr != {own} fib saddr type local snat ip to {gateway}"]
+        # In a VXLAN frame of its own, a container could take any address.
+        frames = f'iifname "{BRIDGE}" udp dport {config.port}'
+        arriving += [f"{frames} drop"]
+        forged += [f"{frames} ip daddr != {fleet} drop"]
     if config.mode == VXLAN:
         # Only our VNI: preflight measures the port with another one, also from hosts that are yet to join.
         frames = f"udp dport {config.port} @th,96,24 {VNI}"
@@ -70,8 +87,8 @@ def removing_policy() -> str:
 
 def policies(config: Config) -> dict[str, str]:
     """The action of each IPsec policy, by its selector. Those that allow come first."""
-    anywhere = list(zip(("0.0.0.0/0", "::/0"), config.ranges))
-    allowed = [f"src {whole} dst {whole} dir fwd" for whole in config.ranges]
+    anywhere = list(zip(("0.0.0.0/0", "::/0"), config.guarded))
+    allowed = [f"src {whole} dst {to} dir fwd" for whole, to in zip(config.ranges, config.guarded)]
     allowed += [f"src {any_} dst {whole} dir fwd mark {MARK:#x} mask {MARK:#x}" for any_, whole in anywhere]
     blocked = {
         f"src {any_} dst {whole} dir fwd": f"action block priority {BLOCK}" for any_, whole in anywhere
@@ -79,9 +96,9 @@ def policies(config: Config) -> dict[str, str]:
     return {**dict.fromkeys(allowed, f"action allow priority {ALLOW}"), **blocked}
 
 
-def openings(whole: str) -> list[str]:
+def openings(whole: str, guarded: str) -> list[str]:
     """Rules of iptables, as `-S` prints them. No table of ours can overrule the DROP policy that an engine
     gives to FORWARD, or ufw to INPUT."""
     accept = f"-m comment --comment {COMMENT} -j ACCEPT"
     questions = (f"INPUT -i {BRIDGE} -p {p} -m {p} --dport {DNS_PORT} {accept}" for p in ("udp", "tcp"))
-    return [f"FORWARD -s {whole} -d {whole} {accept}", *questions]
+    return [f"FORWARD -s {whole} -d {guarded} {accept}", *questions]

@@ -16,6 +16,7 @@ from .records import parse
 from .routed_config import (
     DEVICE,
     DIRECT,
+    FLANNEL,
     GUARD_TABLE,
     NAMES_TABLE,
     POLICY_TABLE,
@@ -77,7 +78,7 @@ def converge(config: Config | None) -> list[str]:
         if config and gap.command == NFT:
             save(WRITTEN, gap.text + _listed_guard())
         if gap.command[: len(ZONES)] == ZONES:
-            save(ZONED, " ".join(config.ranges) if config else "")
+            save(ZONED, " ".join(_own_ranges(config)))
     return said
 
 
@@ -168,7 +169,7 @@ def _openings(config: Config | None) -> Iterator[Gap]:
     for at, tool in enumerate(("iptables", "ip6tables")):
         if listed := "".join(_ask(tool, "-w", "10", "-S", chain) for chain in ("INPUT", "FORWARD")):
             found = [line[3:].replace('"', "") for line in listed.splitlines() if COMMENT in line]
-            wanted = openings(config.ranges[at]) if config and config.ranges[at:] else []
+            wanted = openings(config.ranges[at], config.guarded[at]) if config and config.ranges[at:] else []
             for rule in (rule for rule in found if rule not in wanted):
                 yield Gap(
                     f"{tool} has an old rule in {rule.split()[0]}", (tool, "-w", "10", "-D", *rule.split())
@@ -179,10 +180,15 @@ def _openings(config: Config | None) -> Iterator[Gap]:
                 )
 
 
+def _own_ranges(config: Config | None) -> tuple[str, ...]:
+    return config.ranges if config and config.mode != FLANNEL else ()
+
+
 def _zone(config: Config | None) -> Iterator[Gap]:
-    """firewalld rejects what is forwarded from one zone to another. Only its running state changes."""
+    """firewalld rejects what is forwarded from one zone to another. Only its running state changes.
+    Who trusts flannel's range is not ours to say."""
     if os.path.isdir("/etc/firewalld") and (listed := _ask(*ZONES, "getSources", "s", "trusted")):
-        found, wanted = re.findall(r'"([^"]+)"', listed), config.ranges if config else ()
+        found, wanted = re.findall(r'"([^"]+)"', listed), _own_ranges(config)
         for old in (one for one in saved(ZONED).split() if one in found and one not in wanted):
             yield Gap(f"firewalld still trusts {old}", (*ZONES, "removeSource", "ss", "trusted", old))
         for new in (one for one in wanted if one not in found):
@@ -275,6 +281,8 @@ def _routes(config: Config | None) -> Iterator[Gap]:
 
 
 def _wanted_routes(config: Config) -> Iterator[str]:
+    if config.mode == FLANNEL:
+        return
     # Without these, packets for a slice that has no route would leave by the default route.
     yield from (f"unreachable {whole}" for whole in config.ranges)
     sources = config.gateways(config.number)

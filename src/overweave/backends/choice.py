@@ -48,6 +48,7 @@ def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, s
     only = {
         "IPv6": fleet.network.ipv6,
         "direct routes": fleet.routed.mode == "direct",
+        "flannel's subnets": fleet.routed.mode == "flannel",
         "a policy": fleet.policy,
     }
     if not existing and (feature := next((what for what, wanted in only.items() if wanted), "")):

@@ -75,7 +75,7 @@ def fleet(
     if ipv6:
         changes["ipv6"] = True
     if mode and mode not in MODES:
-        raise UsageError(f"--mode: there is no '{mode}'", hint=f"take {' or '.join(MODES)}")
+        raise UsageError(f"--mode: there is no '{mode}'", hint=f"take one of {', '.join(MODES)}")
     chosen = replace(chosen, routed=replace(chosen.routed, mode=mode or chosen.routed.mode))
     if backend and not registry.find(backend):
         *others, last = registry.installed()

@@ -39,7 +39,7 @@ WANTED = {
     "no-monitor": "remove the hosts' monitors",
     "open-firewall": "add the rules that the fleet needs to each host's firewall, and keep them up to date",
     "ipv6": "give containers IPv6 addresses, too; needs the routed backend",
-    "mode": "how a routed network's packets go between hosts: vxlan or direct (default: vxlan)",
+    "mode": "a routed network's path: vxlan, direct or flannel (default: flannel where it runs, else vxlan)",
     "backend": "consul, etcd, swarm, routed, or auto for what all hosts support (default: auto)",
 }
 GONE = {"address": "the address that its engine advertised, if the other hosts don't know its name"}

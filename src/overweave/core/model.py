@@ -226,7 +226,7 @@ class Swarm:
     autolock: bool | None = None
 
 
-MODES = ("vxlan", "direct")
+MODES = ("vxlan", "direct", "flannel")
 
 
 @frozen

@@ -223,7 +223,7 @@ class GivenSwarm(Model):
 
 
 class GivenRouted(Model):
-    mode: Annotated[Literal["vxlan", "direct"], Choice] | None = None
+    mode: Annotated[Literal["vxlan", "direct", "flannel"], Choice] | None = None
     port: Annotated[Number, Field(ge=1024, le=49151)] | None = None
     slice: Annotated[Number, Field(ge=16, le=28)] | None = None
 

@@ -169,6 +169,7 @@ class Backend(ABC):
         return ()
 
     def vxlan_port(self, facts: FleetFacts) -> int:
+        """0 if the network needs none."""
         return VXLAN_PORT
 
     def control_addresses(self, facts: FleetFacts) -> dict[str, Advertise]:

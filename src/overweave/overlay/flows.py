@@ -22,7 +22,7 @@ def flows(facts: FleetFacts) -> dict[str, list[Flow]]:
     by_host = {name: list(_to_bridges(facts.hosts[name])) for name in facts.fleet.names}
     data, control = addresses(facts)[0], backend_of(facts.fleet).control_addresses(facts)
     for traffic, own, port in (
-        (Traffic.VXLAN, data, f"udp/{vxlan_port(facts)}"),
+        (Traffic.VXLAN, data, f"udp/{vxlan_port(facts)}" if vxlan_port(facts) else ""),
         (Traffic.CONTROL, control, GOSSIP),
     ):
         peers = _known_by(facts, own, control=traffic is Traffic.CONTROL)

@@ -31,7 +31,7 @@ class Layer(StrEnum):
 CHECKS = {
     Layer.HOST: "host identity images kernel monitor move ports resources",
     Layer.ENGINE: "boot configuration engine engines journal",
-    Layer.ROUTE: "addresses covered route pairs.path routed.path",
+    Layer.ROUTE: "addresses covered flannel route pairs.path routed.path",
     Layer.FIREWALL: "firewall pairs policy tunnel.firewall",
     Layer.TUNNEL: "tunnel",
     Layer.CONTROL: "endpoints gossip nodes routed store swarm engines.store addresses.free addresses.use",
@@ -44,6 +44,8 @@ BREAKS = {
     "host.silent": Outage.HOST,
     "engines.running": OVERLAY,
     **dict.fromkeys(("addresses.source", "engine.ipv6", "swarm.family"), Outage.DATA),
+    **dict.fromkeys(("flannel.file", "flannel.lease", "flannel.route"), Outage.DATA),
+    "flannel.mtu": Outage.SIZE,
     "route.peer": Outage.PATH | OVERLAY,
     "tunnel.firewall": Outage.PATH | OVERLAY,
     **dict.fromkeys(("firewall.relay", "tunnel.relay"), Outage.RELAY | Outage.PATH | OVERLAY),

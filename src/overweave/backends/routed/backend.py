@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from overweave.agent.routed_config import FLANNEL
 from overweave.core.model import Batch
 from overweave.overlay.backend import Backend
 from overweave.remote.facts.engine import NetworkFact
@@ -12,7 +13,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan
 
-from . import deploy, network, preflight
+from . import deploy, flannel, network, preflight
 
 if TYPE_CHECKING:
     from overweave.overlay.backend import Status
@@ -54,6 +55,8 @@ class RoutedBackend(Backend):
         return False
 
     def vxlan_port(self, facts: FleetFacts) -> int:
+        if facts.fleet.routed.mode == FLANNEL:
+            return flannel.vxlan_port(facts.fleet, facts.hosts, shared=True)
         return facts.fleet.routed.port or deploy.PORT
 
     def network_differences(self, facts: FleetFacts, existing: NetworkFact) -> list[str]:

@@ -13,7 +13,7 @@ from overweave.remote.facts.between.report import Port
 from overweave.remote.steps import Plan, Stage, Step, make_plan
 from overweave.remote.steps.routed import RunRouted
 
-from . import policy, preflight, slices
+from . import flannel, policy, preflight, slices
 
 if TYPE_CHECKING:
     from overweave.overlay.doctor.checks import Check as DoctorCheck
@@ -34,6 +34,9 @@ class RoutedChecks(Checks):
         from . import doctor
 
         return {FIRST: (doctor.hosts, doctor.peers, doctor.policies)}
+
+    def preflight_in_doctor(self) -> Sequence[Check]:
+        return (flannel.faults,)
 
     def ports(self, facts: FleetFacts) -> Sequence[Need]:
         matters = "containers would not resolve the names of those on other hosts"

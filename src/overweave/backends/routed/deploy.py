@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from functools import cached_property
 
-from overweave.agent.routed_config import DIRECT, TUNNEL, VXLAN, Config, Member
+from overweave.agent.routed_config import DIRECT, FLANNEL, TUNNEL, VXLAN, Config, Member
 from overweave.core.command import Secret
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
@@ -25,7 +25,7 @@ from overweave.remote.facts.routed import CONFIG, KEY, NAME, PROGRAM, START, SUB
 from overweave.remote.steps import CreateNetwork, InstallPackages, Plan, Stage, Step, WriteSecret, make_plan
 from overweave.remote.steps.routed import RunRouted
 
-from . import network, policy, slices
+from . import flannel, network, policy, slices
 
 PORT = 8472
 """Linux's own for VXLAN. A swarm beside it has 4789, and rules for that."""
@@ -33,23 +33,27 @@ START_SCRIPT = f"""\
 {FIND_PYTHON}[ "$python" ] || {{ echo "{NO_PYTHON}"; exit 1; }}
 exec "$python" -I -S {PROGRAM} {CONFIG} {KEY} "$@"
 """
-HOW = {VXLAN: "over VXLAN", DIRECT: "by direct routes", TUNNEL: "through the tunnel"}
+HOW = {VXLAN: "over VXLAN", DIRECT: "by direct routes", TUNNEL: "through the tunnel", FLANNEL: "over flannel"}
 
 
 def with_settings(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
     """What nobody names stays as the hosts have it. The key is new only if none has one."""
     latest, wanted = slices.newest(fleet, hosts), fleet.routed
     keys = Counter(key for name in fleet.names if (key := hosts[name].routed.key))
+    kept = DIRECT if latest and latest.mode == DIRECT and not fleet.tunnel else VXLAN
+    mode = wanted.mode or (FLANNEL if flannel.is_found(fleet, hosts, latest) else kept)
+    flannels_port = flannel.vxlan_port(fleet, hosts) if mode == FLANNEL else 0
     routed = replace(
         wanted,
-        mode=wanted.mode or (DIRECT if latest and latest.mode == DIRECT and not fleet.tunnel else VXLAN),
-        port=wanted.port or (latest.port if latest else PORT),
+        mode=mode,
+        port=flannels_port or wanted.port or (latest.port if latest else PORT),
         key=next((key for key, _ in keys.most_common(1)), None)
         or wanted.key
         or Secret(secrets.token_hex(32)),
     )
     ipv6 = bool(latest and latest.subnet6) if fleet.network.ipv6 is None else fleet.network.ipv6
-    return replace(fleet, routed=routed, network=replace(fleet.network, ipv6=ipv6))
+    fleet = replace(fleet, routed=routed, network=replace(fleet.network, ipv6=ipv6))
+    return flannel.with_leases(fleet, hosts, latest) if mode == FLANNEL else fleet
 
 
 @frozen

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ipaddress import IPv4Network
 from typing import Any
 
-from overweave.agent.routed_config import BRIDGE, DIRECT, TUNNEL, VXLAN, Config
+from overweave.agent.routed_config import BRIDGE, FLANNEL, TUNNEL, VXLAN, Config
 from overweave.core.engine_versions import version
 from overweave.core.ip import ipv4_networks
 from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL, VXLAN_OVERHEAD, Fleet
@@ -21,7 +21,7 @@ ones ignore them."""
 
 
 def mode_of(fleet: Fleet) -> str:
-    return TUNNEL if fleet.tunnel else DIRECT if fleet.routed.mode == DIRECT else VXLAN
+    return TUNNEL if fleet.tunnel else fleet.routed.mode or VXLAN
 
 
 def _overhead(fleet: Fleet) -> int:
@@ -65,11 +65,17 @@ def differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
     own: list[IPv4Network] = list(ipv4_networks(network.subnets))
     if own and fleet.routed.slice not in (None, own[0].prefixlen):
         found.append(f"slices of /{own[0].prefixlen}, wanted /{fleet.routed.slice}")
+    elif own and mode_of(fleet) == FLANNEL:
+        leases = (host.flannel.lease for host in facts.hosts.values() if network in host.networks)
+        found += (
+            f"slice {own[0]}, and flannel gives {it.subnet}" for it in leases if it and it.subnet != own[0]
+        )
     if (has_ipv6 := len(network.subnets) > len(own)) != bool(fleet.network.ipv6):
         found.append("IPv6, which is not wanted" if has_ipv6 else "no IPv6")
     given = mtu_option(facts, fleet.network.mtu)
     largest = given - _overhead(fleet)
-    if container_mtu(network) > largest or (fleet.network.mtu and underlay_mtu(network) != given):
+    is_exact = fleet.network.mtu and mode_of(fleet) != FLANNEL
+    if container_mtu(network) > largest or (is_exact and underlay_mtu(network) != given):
         found.append(f"MTU {container_mtu(network)}, wanted {largest}")
     options = {key: value for key, value in network.options.items() if key not in (*OPEN, MTU_OPTION)}
     wanted = _options(fleet)

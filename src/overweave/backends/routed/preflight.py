@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from shlex import quote
 
-from overweave.agent.routed_config import DIRECT, Member
+from overweave.agent.routed_config import DIRECT, FLANNEL, Member
 from overweave.core.command import query_script
 from overweave.core.engine_versions import FIRST_FOR_ROUTED, version
 from overweave.core.findings import Finding, error, warning
@@ -25,7 +25,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import some
 
-from . import slices
+from . import flannel, slices
 from .deploy import RoutedPlanner
 from .network import mode_of
 
@@ -49,6 +49,7 @@ done
 
 def hosts(facts: FleetFacts) -> Iterator[Finding]:
     network = facts.fleet.network.name
+    yield from flannel.refusals(facts)
     for name in facts.fleet.names:
         host = facts.hosts[name]
         if isinstance(host.engine, Absent) or isinstance(host.unit, Absent):
@@ -108,6 +109,11 @@ def _direct_links(plan: RoutedPlanner) -> Iterator[Finding]:
 
 def measure(session: Session, facts: FleetFacts) -> FleetFacts:
     """The facts with the findings that need more questions, or packets."""
+    if facts.fleet.routed.mode == FLANNEL and (leased := flannel.leases(facts.fleet, facts.hosts)):
+        taken = (
+            f"its range {next(iter(leased.values())).whole}, its routes and the MTU {facts.fleet.network.mtu}"
+        )
+        session.progress("", f"found flannel on {some(leased)}: the network takes {taken}")
     queries = [query_script(text) for text in (_RESOLVERS, _IPV6 if facts.fleet.network.ipv6 else ":")]
     found: list[Finding] = []
     for name, (names, ipv6) in (

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Network, IPv6Network
 
-from overweave.agent.routed_config import PREFIX6, Config, Member
+from overweave.agent.routed_config import FLANNEL, PREFIX6, Config, Member
 from overweave.core.findings import Finding, error, warning
 from overweave.core.frozen import frozen
 from overweave.core.ip import ipv4_networks
@@ -69,6 +69,8 @@ def assign(facts: FleetFacts, addresses: Mapping[str, str]) -> Slices:
     bridges = {name: its for name in fleet.names if (its := _bridge(facts.hosts[name], fleet))}
     found = latest.length if latest else next((its.prefixlen for its in bridges.values()), 0)
     length = max(fleet.routed.slice or found or slice_length(subnet, len(fleet.names)), subnet.prefixlen)
+    if fleet.routed.mode == FLANNEL:
+        return _leased(facts, latest, length)
     members = {member.number: member for member in latest.members} if latest else {}
     retired = {member.number: member for member in latest.retired} if latest else {}
     holders: dict[int, str] = {}
@@ -89,7 +91,7 @@ def assign(facts: FleetFacts, addresses: Mapping[str, str]) -> Slices:
     for name in list(new):
         number = by_address.get(addresses.get(name, ""))
         if name in bridges and bridges[name].prefixlen == length:
-            number = (int(bridges[name].network_address) - int(subnet.network_address)) >> (32 - length)
+            number = _number(bridges[name], subnet)
         if number is not None and number not in holders:
             holders[number] = name
             new.remove(name)
@@ -110,6 +112,28 @@ def assign(facts: FleetFacts, addresses: Mapping[str, str]) -> Slices:
         tuple(member for number, member in retired.items() if number not in holders),
         tuple(findings),
     )
+
+
+def _leased(facts: FleetFacts, latest: Config | None, length: int) -> Slices:
+    """Flannel has chosen them. A host whose flanneld says nothing keeps its slice."""
+    fleet, whole = facts.fleet, facts.fleet.network.subnet
+    numbers = {name: config.number for name, config in configs(fleet, facts.hosts).items() if latest}
+    for name in fleet.names:
+        if (lease := facts.hosts[name].flannel.lease) and (lease.whole, lease.subnet.prefixlen) == (
+            whole,
+            length,
+        ):
+            numbers[name] = _number(lease.subnet, whole)
+    taken = set(numbers.values())
+    others, retired = (
+        tuple(member for member in members if member.number not in taken)
+        for members in ((unnamed(facts), latest.retired) if latest else ((), ()))
+    )
+    return Slices(length, numbers, others, retired, ())
+
+
+def _number(part: IPv4Network, whole: IPv4Network) -> int:
+    return (int(part.network_address) - int(whole.network_address)) >> (32 - part.prefixlen)
 
 
 def _bridge(host: HostFacts, fleet: Fleet) -> IPv4Network | None:

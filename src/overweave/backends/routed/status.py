@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from overweave.agent.routed_config import FLANNEL
 from overweave.overlay.backend import Membership, Status, Words
 from overweave.remote.facts.fleet import FleetFacts
 
-from . import slices
+from . import flannel, slices
 from .deploy import HOW
 
 
@@ -18,11 +19,16 @@ class RoutedStatus(Status):
         members = dict.fromkeys(
             facts.fleet.names, Membership(False, 0, down="it has no slice of the network")
         )
+        of_flannel = {finding.host: finding.seen for finding in flannel.faults(facts)}
         for name, config in configs.items():
             agent = facts.hosts[name].routed
             heard = {peer.number for peer in config.peers if agent.runs} - agent.unheard.keys()
             silent = "its agent does not hear all others" * bool(agent.unheard)
-            down = "its agent does not run" if not agent.runs else next(iter(agent.gaps), silent)
+            down = (
+                "its agent does not run"
+                if not agent.runs
+                else next(iter(agent.gaps), of_flannel.get(name, silent))
+            )
             members[name] = Membership(
                 agent.runs, len(heard & here), str(config.slices(config.number)[0]), down
             )
@@ -31,6 +37,8 @@ class RoutedStatus(Status):
     def summary(self, facts: FleetFacts) -> str:
         if not (latest := slices.newest(facts.fleet, facts.hosts)):
             return "not deployed"
+        if latest.mode == FLANNEL:
+            return f"{latest.subnet}, {HOW[FLANNEL]}; on {len(latest.members)} of its subnets"
         room = 1 << (latest.length - int(latest.subnet.partition("/")[2]))
         kept = f", {len(latest.retired)} kept for dead hosts" if latest.retired else ""
         ranges = " and ".join(latest.ranges)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from overweave.agent.routed_config import DEVICE, VXLAN, Config
+from overweave.agent.routed_config import DEVICE, FLANNEL, VXLAN, Config
 from overweave.overlay.session import Session
 from overweave.remote.facts.containers import ContainerFact
 from overweave.remote.facts.routed import SETTINGS, config_of
@@ -36,6 +36,8 @@ def hops(source: End, target: End, network: Network, known: Mapping[str, str]) -
     near, far = source.side.routed, target.side.routed
     assert near
     assert far
+    if near.mode == FLANNEL:
+        return _over_flannel(source, target)
     route = _route(source, target, near)
     if near.mode != VXLAN:
         return [route, _interface(source, near), _interface(target, far)]
@@ -60,6 +62,20 @@ def hops(source: End, target: End, network: Network, known: Mapping[str, str]) -
         between_hosts.arriving(there, source.side.vtep, vtep),
     )
     return [route, *sending, *underlay, receiving]
+
+
+def _over_flannel(source: End, target: End) -> list[Hop]:
+    """Its backend decides which interface that is, and how packets go from there."""
+    found = []
+    for end, other in ((source, target), (target, source)):
+        assert end.side.routed
+        config = end.side.routed._replace(
+            interface=end.side.routes[other.endpoint.address].device or "flannel"
+        )
+        found += [_route(source, target, config)] if end is source else []
+        found += [replace(_interface(end, config), what="flannel carries the packet between the hosts")]
+    fix = "restart flanneld there"
+    return [replace(hop, problems=tuple(replace(p, fix=fix) for p in hop.problems)) for hop in found]
 
 
 def _route(source: End, target: End, config: Config) -> Hop:

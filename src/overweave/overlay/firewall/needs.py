@@ -12,7 +12,7 @@ from overweave.core.model import ENCRYPTED
 from overweave.overlay.addresses import Advertise, addresses, underlay_addresses
 from overweave.overlay.backend import backend_of
 from overweave.overlay.preflight.firewall_tunnel import as_it_will_run
-from overweave.overlay.preflight.needed_ports import needs_by_host, peer_need, vxlan_udp_port
+from overweave.overlay.preflight.needed_ports import needs_by_host, peer_need, vxlan_udp_ports
 from overweave.overlay.tunnel.connections import unnamed_peers
 from overweave.overlay.tunnel.interface import inner_addresses
 from overweave.remote.facts.between.report import Port
@@ -117,7 +117,7 @@ class Needs:
     @cached_property
     def _overlay_ports(self) -> dict[str, frozenset[Port]]:
         monitors = peer_need(self.facts)
-        of_all = {vxlan_udp_port(self.facts), *([monitors.port] if monitors else [])}
+        of_all = {*vxlan_udp_ports(self.facts), *([monitors.port] if monitors else [])}
         return {
             name: frozenset(of_all | {need.port for need in needs if need.vital})
             for name, needs in needs_by_host(self.facts).items()

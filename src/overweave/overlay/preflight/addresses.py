@@ -30,6 +30,11 @@ def _free_subnet(facts: FleetFacts) -> str:
     return f"take one that is free on all hosts: `--subnet {free}`, or `network: subnet:` in the inventory"
 
 
+def _is_flannels(facts: FleetFacts) -> bool:
+    """Its range has routes and other users by design. The backend checks each host's own part."""
+    return facts.fleet.routed.mode == "flannel"
+
+
 def advertised(facts: FleetFacts) -> Iterator[Finding]:
     for e in addresses(facts)[1]:
         yield error("addresses.advertise", e.message, fix=e.hint, host=e.host)
@@ -60,7 +65,7 @@ def nat(facts: FleetFacts) -> Iterator[Finding]:
 def resolvers(facts: FleetFacts) -> Iterator[Finding]:
     for name, machine in facts.machines.items():
         for resolver in machine.names.resolvers:
-            if resolver in facts.fleet.network.subnet:
+            if resolver in facts.fleet.network.subnet and not _is_flannels(facts):
                 yield error(
                     "addresses.resolvers",
                     f"its name server {resolver} is inside the subnet {facts.fleet.network.subnet}",
@@ -87,6 +92,8 @@ def room(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def subnets(facts: FleetFacts) -> list[Finding]:
+    if _is_flannels(facts):
+        return []
     findings = [found for name in facts.fleet.names for found in _overlaps(facts.fleet, facts.hosts[name])]
     findings += _covered_peers(facts, {finding.host for finding in findings})
     another = _free_subnet(facts) if findings else ""

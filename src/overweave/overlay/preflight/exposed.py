@@ -16,7 +16,7 @@ from overweave.remote.firewall.remedy import STRANGERS, listed, restrict_ports
 from overweave.remote.firewall.rules import Packet
 from overweave.remote.steps import some
 
-from .needed_ports import Need, needs_by_host, vxlan_udp_port
+from .needed_ports import Need, needs_by_host, vxlan_udp_ports
 
 MATTERS = "whoever sends VXLAN there can put packets into the overlay (GHSA-vwm3-crmr-xfxw)"
 IN_WORDS = "accept these ports only from the fleet's addresses, and drop them from all others"
@@ -71,7 +71,7 @@ def _exposed(
                 continue
             # The kernel receives VXLAN at all addresses, the programs only at the advertised one.
             advertised = name in advertise and advertise[name].address == str(address.ip)
-            for port in (vxlan_udp_port(facts), *(of_programs if advertised else ())):
+            for port in (*vxlan_udp_ports(facts), *(of_programs if advertised else ())):
                 packet = Packet(port.protocol, STRANGERS["ip"], address.ip, port.number, interface.name)
                 if not any(drops(firewall.tables, packet)):
                     yield port

@@ -26,7 +26,7 @@ from overweave.remote.firewall.rules import Address, Packet, RuleAction, Tool
 from .engine import writes_no_rules
 from .firewall_relay import Samples, relays
 from .firewall_tunnel import tunnel_port as tunnel_port
-from .needed_ports import GOSSIP, needs, needs_by_host, peer_need, vxlan_udp_port
+from .needed_ports import GOSSIP, needs, needs_by_host, peer_need, vxlan_udp_port, vxlan_udp_ports
 
 MANY = 10
 """The most findings about rules for one host, which may drop everything in a thousand ways."""
@@ -112,11 +112,11 @@ def _planes_of_overlay(facts: FleetFacts) -> list[_Plane]:
     backend = backend_of(facts.fleet)
     data = (addresses(facts)[0], backend.routers(facts))
     control = (backend.control_addresses(facts), backend.routers(facts, control=True))
-    frames = vxlan_udp_port(facts)
+    frames = vxlan_udp_ports(facts)
     vital = {name: [n.port for n in its if n.vital] for name, its in needs_by_host(facts).items()}
     if data == control:
-        return [_Plane(*data, {name: [frames, *ports] for name, ports in vital.items()})]
-    return [_Plane(*data, {name: [frames] for name in vital}), _Plane(*control, vital)]
+        return [_Plane(*data, {name: [*frames, *ports] for name, ports in vital.items()})]
+    return [_Plane(*data, {name: [*frames] for name in vital}), _Plane(*control, vital)]
 
 
 def _judge_rules(facts: FleetFacts) -> Iterator[_Verdict]:

@@ -52,6 +52,11 @@ def vxlan_udp_port(facts: FleetFacts) -> Port:
     return Port("udp", vxlan_port(facts))
 
 
+def vxlan_udp_ports(facts: FleetFacts) -> tuple[Port, ...]:
+    """That port, if the network needs one."""
+    return (vxlan_udp_port(facts),) if vxlan_port(facts) else ()
+
+
 def needs(facts: FleetFacts) -> tuple[Need, ...]:
     """All ports that this overlay needs, except for the one of VXLAN."""
     backend = backend_of(facts.fleet)

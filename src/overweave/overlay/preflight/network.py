@@ -22,6 +22,8 @@ def routed(facts: FleetFacts) -> Iterator[Finding]:
         yield error("network.ipv6", "Docker's overlay driver carries no IPv6 (moby#24379)", fix=fix)
     if fleet.routed.mode == "direct":
         yield error("network.mode", "Docker's overlay driver has no direct routes", fix=fix)
+    if fleet.routed.mode == "flannel":
+        yield error("network.mode", "Docker's overlay driver does not run on flannel", fix=fix)
     if fleet.policy:
         matters = "published ports bypass its filters, and new containers would be open at first"
         yield error(

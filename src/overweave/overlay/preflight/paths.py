@@ -19,7 +19,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from . import foreign_vxlan
 from .directions import Direction, Group, arrows, groups, some_names
 from .firewall import explained
-from .needed_ports import ENGINE, GOSSIP, GOSSIP_ISSUES, needs, peer_need, vxlan_udp_port
+from .needed_ports import ENGINE, GOSSIP, GOSSIP_ISSUES, needs, peer_need, vxlan_udp_port, vxlan_udp_ports
 
 
 def measured(facts: FleetFacts) -> Iterator[Finding]:
@@ -76,7 +76,7 @@ def paths(facts: FleetFacts) -> Iterator[Finding]:
     # Judging firewall rules is the slowest check, and needed only if something does not arrive.
     dropped_by_rules = cache(lambda: explained(facts))
     frames = vxlan_udp_port(facts)
-    vital = {frames, *(need.port for need in needs(facts) if need.vital)}
+    vital = {*vxlan_udp_ports(facts), *(need.port for need in needs(facts) if need.vital)}
     nothing = {
         d
         for d, path in pairs.paths.items()
@@ -89,7 +89,7 @@ def paths(facts: FleetFacts) -> Iterator[Finding]:
         if all((*d, port) in dropped_by_rules() for port in vital & {frames, *pairs.paths[d].ports})
     }
     for group in groups(nothing - without, pairs.paths):
-        yield _in_tunnel(fleet, _no_path(facts, pairs, group, frames))
+        yield _in_tunnel(fleet, _no_path(facts, pairs, group))
     rest = {d: path for d, path in pairs.paths.items() if d not in nothing}
     # Without a return path, no connection works and no program's answer arrives.
     two_way = {d: path for d, path in rest.items() if d[::-1] not in nothing}
@@ -149,7 +149,7 @@ def _pings_bypass_tunnel(fleet: Fleet, direction: Direction) -> bool:
     return bool(fleet.tunnel and direction[1] in fleet.tunnel.keeping)
 
 
-def _no_path(facts: FleetFacts, pairs: PairFacts, group: Group, frames: Port) -> Finding:
+def _no_path(facts: FleetFacts, pairs: PairFacts, group: Group) -> Finding:
     targets = some_names([pairs.ends[to].address for to in dict.fromkeys(to for _, to in group.directions)])
     vpn = in_vpn(facts).get(group.directions[0][0])
     other_address = "set `advertise:` in the inventory to an address that they reach"
@@ -157,7 +157,8 @@ def _no_path(facts: FleetFacts, pairs: PairFacts, group: Group, frames: Port) ->
     bypass = _pings_bypass_tunnel(facts.fleet, group.directions[0])
     seen = f"nothing arrives, no VXLAN, no gossip{'' if bypass else ', no echo'}"
     everywhere = [need for need in needs(facts) if need.everywhere]
-    ports = f"{frames}, {'TCP and UDP 7946' if GOSSIP[0] in everywhere else everywhere[0].port}"
+    control = "TCP and UDP 7946" if GOSSIP[0] in everywhere else everywhere[0].port
+    ports = ", ".join(map(str, (*vxlan_udp_ports(facts), control)))
     fix = f"do the other hosts reach {targets}? If not, {reach}. If so, let firewalls pass {ports}"
     own = addresses(facts)[0]
     if not vpn and any(

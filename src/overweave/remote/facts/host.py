@@ -31,6 +31,7 @@ from . import (
     declared_networks,
     docker_unit,
     engine,
+    flannel,
     identity,
     interfaces,
     known,
@@ -52,6 +53,7 @@ from .declared_networks import DeclaredState
 from .docker_unit import Unit
 from .engine import Container, DaemonJson, Engine, NetworkFact
 from .engine_death import await_engine
+from .flannel import FlannelFacts
 from .identity import Identity
 from .interfaces import Interfaces, Route
 from .known import NeededSubnet
@@ -94,6 +96,7 @@ QUESTIONS: dict[str, Question[Any]] = {
     "monitor": monitor.question,
     "openings": openings.question,
     "routed": routed.question,
+    "flannel": flannel.question,
 }
 """The question for each field of `HostFacts` that needs nothing else."""
 ADVERTISE = "--cluster-advertise="
@@ -141,6 +144,7 @@ class HostFacts:
     openings: Openings = field(default_factory=Openings)
     package_manager: str = ""
     routed: RoutedFacts = field(default_factory=RoutedFacts)
+    flannel: FlannelFacts = field(default_factory=FlannelFacts)
 
     @cached_property
     def known(self) -> tuple[NeededSubnet, ...]:
