@@ -143,11 +143,9 @@ def test_the_hosts_let_through_what_a_model_of_the_rules_says(fleet, seeds):
             ]
             for at, its in parties.items()
         }
-        targets["host4", ""] = [
-            (at, protocol, port, policy_model.allows(policy, network, outside, server, protocol, 81))
-            for at, port, server in published
-            for protocol in ("tcp", "udp")
-        ]
+        for host, protocol, (at, port, server) in itertools.product(fleet.hosts, ("tcp", "udp"), published):
+            allowed = policy_model.allows(policy, network, Party("", host.address), server, protocol, 81)
+            targets.setdefault((host.name, ""), []).append((at, protocol, port, allowed))
         with ThreadPoolExecutor(len(targets)) as pool:
             found = {at: pool.submit(wrong, fleet, *at, its) for at, its in targets.items()}
         mistakes = [f"{at}: {its}" for at, one in found.items() if (its := one.result())]

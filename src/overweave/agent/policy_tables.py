@@ -73,6 +73,7 @@ class _Family:
         self.ip, self._policy, self._at, self._containers = ("ip", "ip6")[at], policy, at, containers
         self.whole, self.own = config.ranges[at], config.slices(config.number)[at]
         self._gateway = config.gateways(config.number)[at]
+        self.to_slice = f"{self.ip} daddr {self.own}"
         self._client, self._server = f"ct original {self.ip} saddr", f"ct reply {self.ip} saddr"
         by_address = {
             n: {a: c for c in its for a in self._of_family(c.addresses)} for n, its in containers.items()
@@ -156,10 +157,13 @@ class _Family:
             members, end = list(collapse_addresses(ranges)), f"{end} != {self.whole} {end}"
         return f"{end} {_set(members)}" if members else None
 
-    def from_host(self) -> str:
-        """A SYN that was only dropped would be repeated, and docker-proxy would bring a stranger's data."""
-        known = f"{self.ip} daddr != {_set(self.bound)} " if self.bound else ""
-        return f"{TO_BRIDGE} {self.ip} daddr {self.own} {known}tcp flags == syn reject with tcp reset"
+    def from_host(self) -> Iterator[str]:
+        """By address: after a published port's NAT, this hook still sees the former interface."""
+        to_container = f"{self.to_slice} {self.ip} daddr != {self._gateway}"
+        unknown = f"{self.ip} daddr != {_set(self.bound)}" * bool(self.bound)
+        # A SYN that was only dropped would be repeated, and docker-proxy would bring a stranger's data.
+        yield f"{to_container} {unknown} tcp flags == syn reject with tcp reset"
+        yield f"{to_container} goto judge"
 
     def proxies(self) -> Iterator[str]:
         """docker-proxy would make any client look like this host."""
@@ -207,13 +211,13 @@ def tables(
         *(rule for family in families for rule in family.exemptions(resolvers)),
         f"meta mark & {UNKNOWN:#x} != 0 drop",
         *(rule for family in families for rule in family.verdicts()),
-        f"{TO_BRIDGE} {_mark(JUDGED)}",
+        *(f"{family.to_slice} {_mark(JUDGED)}" for family in families),
     ]
     proxies = dict.fromkeys(rule for family in families for rule in family.proxies())
     sets, denied = _denied()
     inet = [
         denied,
-        chain("exempt", [f"{TO_BRIDGE} {_mark(JUDGED | UNKNOWN)}", "accept"]),
+        chain("exempt", [*(f"{family.to_slice} {_mark(JUDGED | UNKNOWN)}" for family in families), "accept"]),
         *(one for family in families for one in family.chains),
         chain("judge", judge),
         chain(
@@ -224,7 +228,7 @@ def tables(
         chain("to_host", [*proxies, f"{ON_BRIDGE} goto judge"], "filter hook input priority -5"),
         chain(
             "from_host",
-            [*(family.from_host() for family in families), f"{TO_BRIDGE} goto judge"],
+            [*(rule for family in families for rule in family.from_host()), f"{TO_BRIDGE} goto judge"],
             "filter hook output priority -5",
         ),
     ]
@@ -243,7 +247,7 @@ def _gate(families: Sequence[_Family]) -> list[str]:
     for family in families:
         entering += [family.gate("saddr", "iifname"), f"{family.ip} saddr {family.own} {_mark(UNKNOWN)}"]
         leaving += [family.gate("daddr", "oifname", f"meta mark & {JUDGED:#x} != 0")]
-        leaving += [f"{family.ip} daddr {family.own} drop"]
+        leaving += [f"{family.to_slice} drop"]
     return [
         chain("entering", entering, "filter hook prerouting priority -200"),
         chain("leaving", leaving, "filter hook postrouting priority 0"),
