@@ -28,6 +28,7 @@ nav:
       - backends.md
       - routed.md
       - policy.md
+      - bgp.md
   - Operate:
       - hosts.md
       - swarm.md

@@ -90,6 +90,15 @@ policy:
   #         range: 10.0.0.0/8 # addresses outside the network
   #         except: 10.9.0.0/16   # holes in that range
 
+# Announce each host's slice of a routed network: docs/bgp.md. Without the key, the hosts keep what they have; `false` removes it.
+bgp:
+  # as: 65001                 # the AS of all hosts
+  # routers:                  # a host peers with those on its links, or else with all
+  #   - address: 10.0.0.1     # an IPv6 address for the IPv6 slices
+  #     as: 65000             # that of the hosts for iBGP
+  # admit: [10.20.0.0/16]     # the outside networks that reach containers, without NAT
+  # password_file: bgp.secret # for TCP MD5; relative paths start at this file's folder
+
 images:
   probe: busybox:1.36         # a busybox for the anchors and probes; default: each host makes an image of its own
   archives: {}                # for hosts without a registry: files to upload where an image is missing

@@ -10,6 +10,7 @@ from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import NamedTuple
 
 from .records import parse
+from .routed_bgp import Bgp, parse_bgp
 
 BRIDGE, DEVICE, TUNNEL_DEVICE = "ow-bridge", "ow-vxlan", "overweave0"
 VXLAN, DIRECT, TUNNEL, FLANNEL = "vxlan", "direct", "tunnel", "flannel"
@@ -52,6 +53,7 @@ class Config(NamedTuple):
     retired: tuple[Member, ...] = ()
     number: int = 0
     interface: str = ""
+    bgp: Bgp | None = None
 
     @property
     def own(self) -> Member:
@@ -93,7 +95,7 @@ def parse_config(text: str | bytes) -> Config:
     try:
         raw = parse(text)
         lists = {key: tuple(Member(*one) for one in raw[key]) for key in ("members", "retired")}
-        config = Config(**{**raw, **lists})
+        config = Config(**{**raw, **lists, "bgp": parse_bgp(raw.get("bgp"))})
         whole = IPv4Network(config.subnet)
         words = (config.network, config.subnet6, config.interface)
         numbers = (config.length, config.port, config.mtu, config.serial)

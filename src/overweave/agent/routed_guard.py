@@ -1,4 +1,5 @@
-"""The packet filters of a routed network: only its containers and its hosts reach its containers.
+"""The packet filters of a routed network: only its containers, its hosts and the networks that BGP admits
+reach its containers.
 
 There are two layers, since `nft flush ruleset` removes the first. The second is IPsec policies that block,
 which no firewall touches. They let in what comes from the range, and what the first layer has marked.
@@ -6,6 +7,7 @@ which no firewall touches. They let in what comes from the range, and what the f
 
 from __future__ import annotations
 
+from .routed_bgp import matches, of_family
 from .routed_config import BRIDGE, DNS_PORT, FLANNEL, GUARD_TABLE, MARK, POLICY_TABLE, VNI, VXLAN, Config
 
 ALLOW, BLOCK = VNI, VNI + 1
@@ -21,6 +23,15 @@ def table(config: Config) -> str:
     for ip, whole, own, gateway in zip(
         ("ip", "ip6"), config.ranges, config.slices(config.number), config.gateways(config.number)
     ):
+        bgp = matches(config.bgp, config.number, whole, (member.address for member in config.members))
+        if bgp.arriving:
+            marking += [f"{bgp.arriving} {ip} daddr {own} {mark}"]
+            forward += [f"{bgp.arriving} {ip} daddr {own} accept"]
+            # Unlike `accept`, this keeps later chains from masquerading.
+            nat += [f"{ip} saddr {own} {bgp.leaving} snat {ip} to {ip} saddr"]
+        if bgp.to_router:
+            # A container could announce routes in the name of its host.
+            forged += [f'iifname "{BRIDGE}" {bgp.to_router} drop']
         marking += [f"{ip} daddr {own} ct {it} {mark}" for it in ("status dnat", "state established,related")]
         forged += [f'iifname "{BRIDGE}" oifname != "{BRIDGE}" {ip} saddr != {own} drop']
         forward += [f"iifname {ours} {ip} saddr {whole} accept", f"{ip} daddr {whole} drop"]
@@ -96,9 +107,20 @@ def policies(config: Config) -> dict[str, str]:
     return {**dict.fromkeys(allowed, f"action allow priority {ALLOW}"), **blocked}
 
 
-def openings(whole: str, guarded: str) -> list[str]:
+def openings(config: Config, at: int) -> list[str]:
     """Rules of iptables, as `-S` prints them. No table of ours can overrule the DROP policy that an engine
     gives to FORWARD, or ufw to INPUT."""
     accept = f"-m comment --comment {COMMENT} -j ACCEPT"
     questions = (f"INPUT -i {BRIDGE} -p {p} -m {p} --dport {DNS_PORT} {accept}" for p in ("udp", "tcp"))
-    return [f"FORWARD -s {whole} -d {guarded} {accept}", *questions]
+    whole, guarded = config.ranges[at], config.guarded[at]
+    sources = dict.fromkeys((whole, *of_family(config.bgp.admitted if config.bgp else (), whole)))
+    senders = ("" if source.endswith("/0") else f"-s {source} " for source in sources)
+    return [*(f"FORWARD {sender}-d {guarded} {accept}" for sender in senders), *questions]
+
+
+def zones(config: Config | None) -> dict[str, tuple[str, ...]]:
+    """Sources of firewalld, by zone. It forwards from anywhere into Docker's zone. To trust the admitted
+    networks instead would open the host itself to them. Who trusts flannel's range is not ours to say."""
+    announced = config.slices(config.number) if config and config.bgp else ()
+    trusted = config.ranges if config and config.mode != FLANNEL else ()
+    return {"trusted": trusted, "docker": tuple(map(str, announced))}

@@ -29,7 +29,7 @@ from .routed_config import (
     Config,
     Member,
 )
-from .routed_guard import ALLOW, BLOCK, COMMENT, openings, policies, removing, removing_policy, table
+from .routed_guard import ALLOW, BLOCK, COMMENT, openings, policies, removing, removing_policy, table, zones
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
@@ -78,7 +78,7 @@ def converge(config: Config | None) -> list[str]:
         if config and gap.command == NFT:
             save(WRITTEN, gap.text + _listed_guard())
         if gap.command[: len(ZONES)] == ZONES:
-            save(ZONED, " ".join(_own_ranges(config)))
+            save(ZONED, " ".join(source for its in zones(config).values() for source in its))
     return said
 
 
@@ -169,7 +169,7 @@ def _openings(config: Config | None) -> Iterator[Gap]:
     for at, tool in enumerate(("iptables", "ip6tables")):
         if listed := "".join(_ask(tool, "-w", "10", "-S", chain) for chain in ("INPUT", "FORWARD")):
             found = [line[3:].replace('"', "") for line in listed.splitlines() if COMMENT in line]
-            wanted = openings(config.ranges[at], config.guarded[at]) if config and config.ranges[at:] else []
+            wanted = openings(config, at) if config and config.ranges[at:] else []
             for rule in (rule for rule in found if rule not in wanted):
                 yield Gap(
                     f"{tool} has an old rule in {rule.split()[0]}", (tool, "-w", "10", "-D", *rule.split())
@@ -180,19 +180,16 @@ def _openings(config: Config | None) -> Iterator[Gap]:
                 )
 
 
-def _own_ranges(config: Config | None) -> tuple[str, ...]:
-    return config.ranges if config and config.mode != FLANNEL else ()
-
-
 def _zone(config: Config | None) -> Iterator[Gap]:
-    """firewalld rejects what is forwarded from one zone to another. Only its running state changes.
-    Who trusts flannel's range is not ours to say."""
-    if os.path.isdir("/etc/firewalld") and (listed := _ask(*ZONES, "getSources", "s", "trusted")):
-        found, wanted = re.findall(r'"([^"]+)"', listed), _own_ranges(config)
-        for old in (one for one in saved(ZONED).split() if one in found and one not in wanted):
-            yield Gap(f"firewalld still trusts {old}", (*ZONES, "removeSource", "ss", "trusted", old))
-        for new in (one for one in wanted if one not in found):
-            yield Gap(f"firewalld does not trust {new}", (*ZONES, "addSource", "ss", "trusted", new))
+    """firewalld rejects what is forwarded from one zone to another. Only its running state changes."""
+    ours = saved(ZONED).split()
+    for zone, wanted in zones(config).items() if os.path.isdir("/etc/firewalld") else ():
+        if listed := _ask(*ZONES, "getSources", "s", zone):
+            found = re.findall(r'"([^"]+)"', listed)
+            for old in (one for one in ours if one in found and one not in wanted):
+                yield Gap(f"firewalld still trusts {old}", (*ZONES, "removeSource", "ss", zone, old))
+            for new in (one for one in wanted if one not in found):
+                yield Gap(f"firewalld does not trust {new}", (*ZONES, "addSource", "ss", zone, new))
 
 
 def _addresses(config: Config | None) -> Iterator[Gap]:

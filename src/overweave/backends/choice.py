@@ -50,6 +50,7 @@ def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, s
         "direct routes": fleet.routed.mode == "direct",
         "flannel's subnets": fleet.routed.mode == "flannel",
         "a policy": fleet.policy,
+        "BGP": fleet.bgp and fleet.bgp.routers,
     }
     if not existing and (feature := next((what for what, wanted in only.items() if wanted), "")):
         return ROUTED, f"no other backend has {feature}"

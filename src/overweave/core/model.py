@@ -15,6 +15,7 @@ from overweave.agent.policy import Rule
 from overweave.agent.records import PROBE_LABEL as PROBE_LABEL
 from overweave.agent.records import ROUTED_LABEL as ROUTED_LABEL
 from overweave.agent.records import Accept, Target
+from overweave.agent.routed_bgp import Bgp
 
 from .command import Secret
 from .declared_networks import WantedNetwork
@@ -325,7 +326,8 @@ class Fleet:
     None if the inventory has no such list. ``tunnel``: None for an overlay whose packets are not encrypted
     between the hosts. ``monitor``: None if nobody asks for one, and no host has one. ``install_docker``:
     hosts without an engine get one. ``open_firewall``: the hosts' firewalls get the rules that the fleet
-    needs; None if nobody says so, and no host has any. ``policy``: None leaves the hosts theirs."""
+    needs; None if nobody says so, and no host has any. ``policy`` and ``bgp``: None leaves the hosts
+    theirs."""
 
     hosts: tuple[Host, ...]
     network: Network = field(default_factory=Network)
@@ -341,6 +343,8 @@ class Fleet:
     open_firewall: bool | None = None
     routed: Routed = field(default_factory=Routed)
     policy: tuple[Rule, ...] | None = None
+    bgp: Bgp | None = None
+    bgp_password: Secret | None = None
 
     @property
     def in_swarm(self) -> bool:

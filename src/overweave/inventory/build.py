@@ -12,6 +12,7 @@ from overweave.core.errors import InventoryError
 from overweave.core.model import CONSUL, ENCRYPTED, ETCD, IMAGES, MTU_OPTION, PORTS, ROUTED, SERVICE, SWARM
 from overweave.core.store_versions import of_tag, unfit
 
+from .bgp import build_bgp, read_password
 from .check import build_check
 from .hosts_option import split_target
 from .monitor import build_monitor
@@ -55,6 +56,10 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
         monitor=build_monitor(wanted.monitor) if wanted.monitor else None,
         open_firewall=wanted.open_firewall,
     )
+    if wanted.bgp:
+        path = wanted.bgp.password_file
+        password = read_password(_resolve(folder, path, "bgp.password_file")) if path else None
+        fleet = replace(fleet, bgp=build_bgp(wanted.bgp), bgp_password=password)
     if wanted.networks is not None:
         fleet = replace(fleet, networks=wanted_networks(wanted.networks, fleet))
     if MTU_OPTION in fleet.network.options:

@@ -37,7 +37,7 @@ def parse_ports(text: str) -> Ports:
     return Ports(match[1], first, last)
 
 
-def _valid_range(text: str) -> str:
+def valid_range(text: str) -> str:
     try:
         whole = ip_network(text.replace("%", "?"), strict=False)
     except ValueError:
@@ -71,7 +71,7 @@ _Some = Field(min_length=1, max_length=MOST_ITEMS)
 _Short = Field(max_length=MOST_CHARACTERS)
 _Name = Annotated[Word, _Short, AfterValidator(_exact)]
 _Label = Annotated[Text, _Short, AfterValidator(_valid_label)]
-_Ranges = Annotated[list[Annotated[Word, AfterValidator(_valid_range)]], _Some, BeforeValidator(read_listed)]
+_Ranges = Annotated[list[Annotated[Word, AfterValidator(valid_range)]], _Some, BeforeValidator(read_listed)]
 _Port = Annotated[str, BeforeValidator(read_choice), AfterValidator(lambda text: str(parse_ports(text)))]
 
 

@@ -24,6 +24,7 @@ from overweave.core.model import (
 )
 from overweave.core.printable import one_line
 
+from .bgp import GivenBgp, GivenRouter, NoOrBgp
 from .check import GivenAccept, GivenCheck
 from .fields import (
     NAME,
@@ -258,6 +259,7 @@ class GivenInventory(Model):
     swarm: GivenSwarm = GivenSwarm()
     routed: GivenRouted = GivenRouted()
     policy: Annotated[list[GivenRule], Field(max_length=MOST_RULES)] | None = None
+    bgp: NoOrBgp | None = None
     images: GivenImages = GivenImages()
     networks: dict[Name, GivenNetwork] | None = None
     underlay: Annotated[GivenTunnel, _Underlay] | None = None
@@ -292,6 +294,8 @@ SECTIONS: dict[str, type[BaseModel]] = {
     "policy.allow": GivenAllow,
     **dict.fromkeys(("policy.to", "policy.from"), GivenSelector),
     **dict.fromkeys(("policy.allow.to", "policy.allow.from"), GivenPeer),
+    "bgp": GivenBgp,
+    "bgp.routers": GivenRouter,
     "underlay": GivenTunnel,
     "check": GivenCheck,
     "check.accept": GivenAccept,

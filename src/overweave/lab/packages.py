@@ -10,7 +10,7 @@ import hashlib
 import inspect
 import shutil
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from overweave.core.errors import LabUnavailable
@@ -107,23 +107,34 @@ def offer(disk: Path) -> None:
     (lists / f"{str(MOUNT).replace('/', '_')}_._Packages").symlink_to(MOUNT / "Packages")
 
 
-def _build(partial: Path, progress: Callable[[str], None]) -> None:
-    progress("fetching the packages of WireGuard: some seconds, once")
-    rootfs = partial / "rootfs"
+def download(names: Sequence[str], suite: str, rootfs: Path) -> None:
+    """Unpack packages and all that they need into ``rootfs``, whose cache of apt keeps the archives. Raises
+    `LabUnavailable`."""
     rootfs.mkdir(parents=True)
     fetched = run(
         *("setpriv", "--pdeathsig", "KILL"),
         *("unshare", "--pid", "--fork", "--kill-child", "--mount", "--mount-proc"),
         *("mmdebstrap", "--variant=extract", "--format=directory", "--skip=cleanup/apt/cache"),
         *(f"--aptopt={option}" for option in apt_options()),
-        *(f"--include={','.join(NAMES)}", SUITE, str(rootfs)),
+        *(f"--include={','.join(names)}", suite, str(rootfs)),
         timeout=BUILD_SECONDS,
     )
     if not fetched.ok:
         raise LabUnavailable(
             fetched.output.strip().rpartition("\n")[2],
-            hint=f"the next `fab lab.up` tries again; it must reach a mirror of Debian that has {SUITE}",
+            hint=f"the next `fab lab.up` tries again; it must reach a mirror of Debian that has {suite}",
         )
+
+
+def write_index(archives: Path) -> None:
+    """Make a folder a repository for apt."""
+    (archives / "Packages").write_text("\n".join(map(_entry, sorted(archives.glob("*.deb")))))
+
+
+def _build(partial: Path, progress: Callable[[str], None]) -> None:
+    progress("fetching the packages of WireGuard: some seconds, once")
+    rootfs = partial / "rootfs"
+    download(NAMES, SUITE, rootfs)
     for suite in (SUITE, OLD_SUITE):
         (partial / suite).mkdir()
     for name in NAMES:
@@ -131,8 +142,7 @@ def _build(partial: Path, progress: Callable[[str], None]) -> None:
         _pack_with_library(package, rootfs, partial / OLD_SUITE / package.name)
         package.rename(partial / SUITE / package.name)
     for suite in (SUITE, OLD_SUITE):
-        index = "\n".join(_entry(package) for package in sorted((partial / suite).glob("*.deb")))
-        (partial / suite / "Packages").write_text(index)
+        write_index(partial / suite)
     shutil.rmtree(rootfs)
 
 

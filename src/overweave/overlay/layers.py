@@ -31,7 +31,7 @@ class Layer(StrEnum):
 CHECKS = {
     Layer.HOST: "host identity images kernel monitor move ports resources",
     Layer.ENGINE: "boot configuration engine engines journal",
-    Layer.ROUTE: "addresses covered flannel route pairs.path routed.path",
+    Layer.ROUTE: "addresses bgp covered flannel route pairs.path routed.path",
     Layer.FIREWALL: "firewall pairs policy tunnel.firewall",
     Layer.TUNNEL: "tunnel",
     Layer.CONTROL: "endpoints gossip nodes routed store swarm engines.store addresses.free addresses.use",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from overweave.overlay.backend import Status
     from overweave.overlay.backend_checks import Checks
     from overweave.overlay.backend_removal import Removal
+    from overweave.overlay.session import Session
 
 
 class RoutedBackend(Backend):
@@ -47,6 +49,16 @@ class RoutedBackend(Backend):
         from .removal import RoutedRemoval
 
         return RoutedRemoval()
+
+    def gather(self, session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
+        fleet, found = session.fleet, [host.routed for host in hosts.values()]
+        if (fleet.bgp and fleet.bgp.routers) or any(
+            one.has_bgp_files or (one.config and one.config.bgp) for one in found
+        ):
+            from .bgp import with_facts
+
+            hosts = with_facts(session, hosts)
+        return FleetFacts(fleet, hosts)
 
     def is_member(self, host: HostFacts) -> bool:
         return host.routed.there

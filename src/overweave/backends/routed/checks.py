@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from overweave.agent.routed_config import PEER_PORT
-from overweave.core.findings import Severity
+from overweave.core.findings import Finding, Severity
 from overweave.overlay.backend_checks import FIRST, Added, Checks, Vnis
 from overweave.overlay.preflight.needed_ports import PYTHON, Need
 from overweave.remote.facts.between.report import Port
@@ -14,13 +14,30 @@ from overweave.remote.steps import Plan, Stage, Step, make_plan
 from overweave.remote.steps.routed import RunRouted
 
 from . import flannel, policy, preflight, slices
+from .deploy import uses_bgp
 
 if TYPE_CHECKING:
     from overweave.overlay.doctor.checks import Check as DoctorCheck
     from overweave.overlay.doctor.fault import Fault
+    from overweave.overlay.doctor.places import Places
     from overweave.overlay.preflight.checks import Check
     from overweave.overlay.session import Session
     from overweave.remote.facts.fleet import FleetFacts
+    from overweave.remote.facts.live import Live
+
+
+def _bgp_findings(facts: FleetFacts) -> Iterator[Finding]:
+    if uses_bgp(facts):
+        from .bgp_checks import findings
+
+        yield from findings(facts)
+
+
+def _bgp_faults(live: Live, places: Places) -> Iterator[Fault]:
+    if uses_bgp(live.facts):
+        from .bgp_checks import faults
+
+        yield from faults(live.facts)
 
 
 class RoutedChecks(Checks):
@@ -28,12 +45,12 @@ class RoutedChecks(Checks):
     not_joined = "has no slice of the routed network"
 
     def preflight(self) -> Added[Check]:
-        return {FIRST: (preflight.hosts, preflight.members, policy.findings)}
+        return {FIRST: (preflight.hosts, preflight.members, policy.findings, _bgp_findings)}
 
     def doctor(self) -> Added[DoctorCheck]:
         from . import doctor
 
-        return {FIRST: (doctor.hosts, doctor.peers, doctor.policies)}
+        return {FIRST: (doctor.hosts, doctor.peers, doctor.policies, _bgp_faults)}
 
     def preflight_in_doctor(self) -> Sequence[Check]:
         return (flannel.faults,)
@@ -51,8 +68,9 @@ class RoutedChecks(Checks):
     def first_repair(
         self, session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Sequence[Step]
     ) -> Plan:
-        steps = {
-            step.host: step for fault in faults for step in fault.remedies if isinstance(step, RunRouted)
-        }
-        tried = {step.host for step in done if isinstance(step, RunRouted)}
-        return make_plan(Stage("agents", tuple(step for host, step in steps.items() if host not in tried)))
+        from overweave.remote.steps.bgp import RunBgp
+
+        remedies = (step for fault in faults for step in fault.remedies)
+        steps = {(step.host, type(step)): step for step in remedies if isinstance(step, RunRouted | RunBgp)}
+        tried = {(step.host, type(step)) for step in done}
+        return make_plan(Stage("agents", tuple(step for key, step in steps.items() if key not in tried)))

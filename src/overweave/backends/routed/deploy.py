@@ -56,6 +56,11 @@ def with_settings(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
     return flannel.with_leases(fleet, hosts, latest) if mode == FLANNEL else fleet
 
 
+def uses_bgp(facts: FleetFacts) -> bool:
+    """Whether the inventory or a host has BGP. Only then are its modules imported."""
+    return any(facts.hosts[name].routed.bgp for name in facts.fleet.names)
+
+
 @frozen
 class RoutedPlanner(planner.Planner):
     @cached_property
@@ -73,7 +78,13 @@ class RoutedPlanner(planner.Planner):
         named = (self._member(name, numbers[name]) for name in self.advertise if name in numbers)
         members, retired = tuple(sorted((*named, *self.slices.others))), self.slices.retired
         latest = slices.newest(fleet, self.facts.hosts)
-        serial = latest.serial + ((members, retired) != (latest.members, latest.retired)) if latest else 1
+        bgp = None
+        if uses_bgp(self.facts):
+            from .bgp import shared
+
+            bgp = shared(self.facts, self.slices)
+        is_new = not latest or (members, retired, bgp) != (latest.members, latest.retired, latest.bgp)
+        serial = (latest.serial if latest else 0) + is_new
         return Config(
             fleet.network.name,
             str(fleet.network.subnet),
@@ -85,6 +96,7 @@ class RoutedPlanner(planner.Planner):
             serial,
             members,
             retired,
+            bgp=bgp,
         )
 
     @cached_property
@@ -170,4 +182,9 @@ def deployment(facts: FleetFacts) -> Plan:
     plan = RoutedPlanner(facts)
     steps = [step for name in facts.fleet.names for step in _prepare(plan, name)]
     anchors = anchor.anchors(facts, gone=plan.anchors_are_gone, anew=False)
-    return make_plan(*planner.remove_old_network(plan), Stage("slices", (*steps, *anchors)))
+    stages = [*planner.remove_old_network(plan), Stage("slices", (*steps, *anchors))]
+    if uses_bgp(facts):
+        from .bgp import around
+
+        stages = around(stages, facts, {name: plan.config(name) for name in facts.fleet.names})
+    return make_plan(*stages)

@@ -112,9 +112,10 @@ def _forget(facts: FleetFacts, gone: Member, name: str, *, retire: bool) -> Iter
     members = _without(latest.members, gone)
     retired = (*_without(latest.retired, gone), *([gone] if retire else []))
     serial = latest.serial + ((members, retired) != (latest.members, latest.retired))
+    bgp = latest.bgp.without(gone.number) if latest.bgp and members != latest.members else latest.bgp
     refuse([_not_told(other) for other in slices.unnamed(facts) if other in members and not retire])
     for host, config in configs.items():
-        wanted: Config = config._replace(members=members, retired=retired, serial=serial)
+        wanted: Config = config._replace(members=members, retired=retired, serial=serial, bgp=bgp)
         if wanted != config and config.own in members:
             yield from run_agent(host, facts.hosts[host].routed, wanted)
 
@@ -133,6 +134,10 @@ def _not_told(other: Member) -> Refused:
 
 def _teardown(facts: FleetFacts, name: str, why: str) -> Iterator[Step]:
     fleet, host = facts.fleet, facts.hosts[name]
+    if host.routed.bgp and (host.routed.is_of(fleet.network.name) or not host.routed.there):
+        from .bgp import withdraw
+
+        yield from withdraw(host, why)
     yield from (RemoveContainer(name, why, one.name) for one in anchor.existing_anchors(fleet, host.engine))
     yield from remove_left_over_probes(host)
     if (network := host.network(fleet.network.name)) and network.routed:

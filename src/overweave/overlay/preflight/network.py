@@ -24,6 +24,8 @@ def routed(facts: FleetFacts) -> Iterator[Finding]:
         yield error("network.mode", "Docker's overlay driver has no direct routes", fix=fix)
     if fleet.routed.mode == "flannel":
         yield error("network.mode", "Docker's overlay driver does not run on flannel", fix=fix)
+    if fleet.bgp and fleet.bgp.routers:
+        yield error("bgp.backend", "an overlay has no slices that BGP could announce", fix=fix)
     if fleet.policy:
         matters = "published ports bypass its filters, and new containers would be open at first"
         yield error(

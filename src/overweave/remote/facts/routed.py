@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import field
 from functools import lru_cache
+from typing import TYPE_CHECKING
 
 from overweave.agent.policy import CLOSED, MOST_BYTES, POLICY_FILE, Rule, parse_policy
 from overweave.agent.records import parse
@@ -17,6 +18,9 @@ from overweave.core.printable import one_line
 from .before import FOLDER as STATE_FOLDER
 from .question import asks
 from .service import ServiceFacts, service_fields, service_queries
+
+if TYPE_CHECKING:
+    from .bgp import BgpFacts
 
 NAME = "overweave-routed"
 UNIT = f"{NAME}.service"
@@ -30,19 +34,23 @@ FILES = (START, PROGRAM, CONFIG, SUBNETS, UNIT_FILE)
 POLICY, GATE = POLICY_FILE, "overweave-policy.service"
 GATE_FILE = f"/etc/systemd/system/{GATE}"
 DIGESTED = (*FILES, POLICY, GATE_FILE)
+BGP_FOLDER = f"{STATE_FOLDER}/bgp"
 
 
 @frozen
 class RoutedFacts(ServiceFacts):
     """``config`` is None if its file is missing or damaged. ``gaps`` says what the kernel lacks. ``unheard``
     says, by the number of a peer's slice, why the agent does not hear it. ``policy`` has the rules that it
-    enforces, and with ``gate_enabled`` the engine does not start without them."""
+    enforces, and with ``gate_enabled`` the engine does not start without them. ``bgp`` is only asked for if
+    the inventory or the settings have BGP, or a host ``has_bgp_files``."""
 
     config: Config | None = None
     gaps: tuple[str, ...] = ()
     unheard: Mapping[int, str] = field(default_factory=dict)
     policy: tuple[Rule, ...] = ()
     gate_enabled: bool = False
+    has_bgp_files: bool = False
+    bgp: BgpFacts | None = None
 
     def is_of(self, network: str) -> bool:
         """A host has at most one routed network."""
@@ -81,10 +89,11 @@ SETTINGS = query_file('head -c 1048576 "$1"', CONFIG)
     query_file('head -c 262144 "$1"', f"{RUN_FOLDER}/state.json"),
     query_file(f'head -c {MOST_BYTES} "$1"', POLICY),
     query_file("echo yes", f"/etc/systemd/system/docker.service.requires/{GATE}"),
+    query_file("echo yes", BGP_FOLDER),
     *service_queries(UNIT_FILE, KEY, DIGESTED),
 )
 def question(
-    config: Result, gaps: Result, state: Result, policy: Result, gate: Result, *service: Result
+    config: Result, gaps: Result, state: Result, policy: Result, gate: Result, bgp: Result, *service: Result
 ) -> RoutedFacts:
     return RoutedFacts(
         **service_fields(DIGESTED, *service),
@@ -93,4 +102,5 @@ def question(
         unheard=_unheard(state.stdout),
         policy=_policy(policy.stdout),
         gate_enabled=bool(gate.stdout),
+        has_bgp_files=bool(bgp.stdout),
     )

@@ -1,0 +1,113 @@
+"""Debian's BIRD for lab hosts, and a router with two networks behind it."""
+
+from __future__ import annotations
+
+import io
+import re
+import shlex
+import shutil
+import tarfile
+
+from tests.lab import swarms
+from tests.lab.policies import serve
+
+from overweave.lab import packages
+from overweave.lab.locking import locked
+from overweave.lab.recipe import recipe
+from overweave.lab.spec import cache_root
+from overweave.lab.waiting import wait_for
+
+HOSTS_AS, ROUTER_AS = 65001, 4200000000
+OFFICE, OFFICE6, ELSEWHERE = "192.0.2.0/24", "2001:db8:1::/64", "198.51.100.0/24"
+BRIDGE = "-o com.docker.network.bridge"
+WITHOUT_NAT = (
+    f"{BRIDGE}.enable_ip_masquerade=false "
+    f"{BRIDGE}.gateway_mode_ipv4=nat-unprotected {BRIDGE}.gateway_mode_ipv6=nat-unprotected"
+)
+
+
+def repository(suite):
+    """A folder with bird2 and all that it needs, fetched once."""
+    folder = cache_root() / f"bird2-{suite}"
+    with locked(cache_root() / "bird2.lock"):
+        if not folder.is_dir():
+            rootfs = folder.with_name(f".{folder.name}")
+            shutil.rmtree(rootfs, ignore_errors=True)
+            packages.download(("bird2",), suite, rootfs)
+            packages.write_index(archives := rootfs / "var/cache/apt/archives")
+            archives.rename(folder)
+            shutil.rmtree(rootfs)
+    return folder
+
+
+def upload(bed, name, folder, to):
+    with tarfile.open(fileobj=(packed := io.BytesIO()), mode="w") as archive:
+        archive.add(folder, ".")
+    unpack = f"mkdir -p {to} && tar -xC {to} --keep-directory-symlink --no-overwrite-dir"
+    assert bed.lab.host(name).run(("sh", "-c", unpack), stdin=packed.getvalue()).ok
+
+
+def offer(bed, name):
+    """Let a host's apt find BIRD. Its lists don't have it yet."""
+    upload(bed, name, repository(recipe(bed.lab.host(name).engine).suite), "/srv/bird2")
+    bed.do(name, "echo 'deb [trusted=yes lang=none] file:/srv/bird2 ./' >> /etc/apt/sources.list")
+
+
+def install(bed, name):
+    bed.do(name, "apt-get -qq update; DEBIAN_FRONTEND=noninteractive apt-get -qq -y install bird2")
+
+
+def address6(bed, name):
+    return f"fd64::{bed.lab.host(name).address.rpartition('.')[2]}"
+
+
+def make_router(bed, router):
+    """The containers `office` and `elsewhere` on it stand for the site's machines. Hosts route to both."""
+    for host in bed.hosts:
+        if host.run(("test", "-d", "/etc/apt")).ok:
+            offer(bed, host.name)
+        bed.do(host.name, f"ip address add {address6(bed, host.name)}/64 dev eth0 nodad")
+        routes = dict.fromkeys((OFFICE, ELSEWHERE), bed.lab.host(router).address)
+        for network, via in (
+            (routes | {OFFICE6: address6(bed, router)}).items() if host.name != router else ()
+        ):
+            bed.do(host.name, f"ip route add {network} via {via}")
+    install(bed, router)
+    image = bed.wanted()["images"]["archives"][bed.image]
+    with open(image, "rb") as archive:
+        assert bed.lab.host(router).run(("docker", "load"), stdin=archive.read()).ok
+    for name, subnets in {"office": f"{OFFICE} --ipv6 --subnet {OFFICE6}", "elsewhere": ELSEWHERE}.items():
+        bed.do(router, f"docker network create --subnet {subnets} {WITHOUT_NAT} {name}")
+        swarms.run(bed, router, name, f"--network {name}")
+        serve(bed, router, name)
+    configure(bed, router)
+
+
+def configure(bed, router, password="", asn=ROUTER_AS):
+    """It takes all other hosts as neighbours, and offers them a route that they must not take."""
+    secret = f'password "{password}";' * bool(password)
+    lines = [
+        "protocol device {}",
+        "protocol static { ipv4; route 203.0.113.0/24 unreachable; }",
+        *(f"protocol kernel {{ ipv{v} {{ export where source = RTS_BGP; }}; }}" for v in "46"),
+        *(
+            f"protocol bgp {host.name}_{v} {{ local as {asn}; neighbor {address} as {HOSTS_AS}; "
+            f"direct; passive; error wait time 1, 1; {secret} ipv{v} {{ import all; export all; }}; }}"
+            for host in bed.hosts
+            if host.name != router
+            for v, address in ((4, host.address), (6, address6(bed, host.name)))
+        ),
+    ]
+    text = shlex.quote("\n".join(lines))
+    bed.do(router, f"echo {text} > /etc/bird/bird.conf; systemctl restart bird")
+    wait_for(lambda: bed.lab.host(router).run(("birdc", "show", "status")).ok, 30, "the router's BIRD")
+
+
+def learnt(bed, router):
+    """The next hop of each route that the router's kernel has from BGP."""
+    routes = bed.do(router, "ip route show proto bird; ip -6 route show proto bird")
+    return dict(re.findall(r"^(\S+) via (\S+)", routes, re.MULTILINE))
+
+
+def learns(bed, router, wanted):
+    wait_for(lambda: learnt(bed, router) == wanted, 60, f"the routes {wanted}")
