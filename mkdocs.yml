@@ -29,6 +29,7 @@ nav:
       - routed.md
       - policy.md
       - bgp.md
+      - flows.md
   - Operate:
       - hosts.md
       - swarm.md

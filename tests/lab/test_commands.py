@@ -28,6 +28,7 @@ TASKS = (
     "deploy-overlay",
     "destroy-overlay",
     "doctor",
+    "flows",
     "forward",
     "init",
     "inventory-example",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import socket
 import struct
+from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 
 from .netlink import DUMP, NESTED, NETFILTER, ask, attribute, attributes, open_socket
@@ -16,6 +17,13 @@ GET, DELETE = 0x101, 0x102
 ORIGINAL, REPLY, STATUS, PROTOCOL_INFO, ZONE = 1, 2, 3, 4, 18
 SEEN_REPLY, ASSURED = 2, 4
 """Bits of a status. A TCP connection is assured after its handshake."""
+LAYOUTS = {
+    family: struct.Struct(f"!8x{size}s4x{size}s8xB5x2sH6xH")
+    for family, size in ((int(socket.AF_INET), 4), (int(socket.AF_INET6), 16))
+}
+"""Of a tuple: addresses, protocol, the type of the next attribute, and ports if it is `SOURCE_PORT`. The
+kernel writes them in this order, and to walk the attributes takes seconds on a busy host."""
+SOURCE_PORT, PADDING = struct.pack("=H", 2), bytes(16)
 
 
 class Tuple(NamedTuple):
@@ -38,20 +46,23 @@ class Connection(NamedTuple):
     tcp_state: int
 
 
-def _tuple(data: bytes) -> Tuple:
-    parts = attributes(data)
-    ends, transport = attributes(parts[1]), attributes(parts[2])
-    family, first = (socket.AF_INET, 1) if 1 in ends else (socket.AF_INET6, 3)
-    source, target = (socket.inet_ntop(family, ends[at]) for at in (first, first + 1))
-    ports = [int.from_bytes(transport.get(at, b""), "big") for at in (2, 3)]
-    return Tuple(source, target, transport[1][0], ports[0], ports[1])
+@lru_cache(maxsize=4096)
+def address_text(packed: bytes) -> str:
+    return socket.inet_ntop(socket.AF_INET if len(packed) == 4 else socket.AF_INET6, packed)
+
+
+def _tuple(data: bytes, layout: struct.Struct) -> Tuple:
+    source, target, protocol, kind, source_port, target_port = layout.unpack_from(data + PADDING)
+    if kind != SOURCE_PORT:
+        source_port = target_port = 0
+    return Tuple(address_text(source), address_text(target), protocol, source_port, target_port)
 
 
 def _connection(message: bytes) -> Connection:
-    parts = attributes(message[4:])
-    state = attributes(attributes(parts.get(PROTOCOL_INFO, b"")).get(1, b"")).get(1, b"\0")[0]
-    status = int.from_bytes(parts.get(STATUS, b""), "big")
-    return Connection(_tuple(parts[ORIGINAL]), _tuple(parts[REPLY]), status, state)
+    parts, layout = attributes(message[4:]), LAYOUTS[message[0]]
+    there, back = _tuple(parts[ORIGINAL], layout), _tuple(parts[REPLY], layout)
+    state = parts[PROTOCOL_INFO][8] if there.protocol == socket.IPPROTO_TCP and PROTOCOL_INFO in parts else 0
+    return Connection(there, back, int.from_bytes(parts.get(STATUS, b""), "big"), state)
 
 
 def connections() -> Iterator[Connection]:

@@ -8,7 +8,7 @@ from typing import Any
 
 from invoke.exceptions import Exit
 
-from overweave.cli.report import data, not_asked, text
+from overweave.cli.report import cuts, data, not_asked, text
 from overweave.cli.report.serialise import plain, report
 from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Batch
@@ -49,7 +49,7 @@ VALIDATING = CHECKING_NETWORK.plus(*PROOF)
     section=Section.START,
     featured=3,
     help={
-        "yes": "don't ask before containers stop",
+        "yes": "don't ask before containers stop, or a policy cuts connections",
         "timeline": "draw where the time went into this file, as SVG",
     },
 )
@@ -113,7 +113,7 @@ def conclude_change(run: Run, plan: Plan, matrix: Matrix, **more: Any) -> None:
 
 
 def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], None]:
-    """Returns a function that shows a plan, and asks before containers stop."""
+    """Returns a function that shows a plan, and asks before containers stop or connections are cut."""
 
     def ask(plan: Plan) -> None:
         if plan:
@@ -124,6 +124,8 @@ def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], Non
 
             otherwise = without_restart(session.wanted, session.found.hosts)
             confirm(f"{question} {otherwise}".rstrip(), yes=yes)
+        if question := cuts.question(plan):
+            confirm(question, yes=yes)
 
     return ask
 

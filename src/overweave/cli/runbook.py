@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from .destroy import destroy_overlay
     from .doctor import doctor, repair
     from .engines import one_by_one, outcome, restart_engines, show, upgrade_engines
+    from .flows import flows
     from .hosts import add_host, remove_host, replace_host
     from .migrate import leave_store, migrate
     from .networks import apply_networks, networks

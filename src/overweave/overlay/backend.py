@@ -222,6 +222,10 @@ class Backend(ABC):
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
         """What is missing; empty if nothing is. Pure."""
 
+    def with_cuts(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
+        """A deployment's plan with the connections that it would cut."""
+        return plan
+
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> Plan | None:
         """The plan that replaces the CA and all certificates; None if the session's next deployment does."""
         raise Refused(f"this {self.noun} has no certificates to replace", hint="there is nothing to do")

@@ -13,6 +13,7 @@ from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan
+from overweave.remote.steps.policy import SetPolicy
 
 from . import deploy, flannel, network, preflight
 
@@ -76,6 +77,13 @@ class RoutedBackend(Backend):
 
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
         return deploy.deployment(facts)
+
+    def with_cuts(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
+        if not any(isinstance(step, SetPolicy) and step.rules for step in plan.steps):
+            return plan
+        from .cuts import with_cuts
+
+        return with_cuts(session, facts, plan)
 
 
 BACKEND = RoutedBackend()

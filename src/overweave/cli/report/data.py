@@ -14,6 +14,7 @@ from overweave.overlay.status import State
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts.audit_log import AuditLog, Entry
 from overweave.remote.steps import Plan, PutKeys, Stage, Step, WriteFile
+from overweave.remote.steps.policy import SetPolicy
 
 from .numbers import finite
 from .serialise import Data, all_keys, keys, plain, report
@@ -86,6 +87,8 @@ def _step(step: Step) -> Data:
     values = keys(step, "host step does why restarts destructive", step=type(step).__name__, does=str(step))
     if isinstance(step, WriteFile):
         values |= keys(step, "path content previous")
+    if isinstance(step, SetPolicy):
+        values |= keys(step, "cuts unread")
     if isinstance(step, PutKeys):
         values["keys"] = [keys(it, "key", old=_decoded(it.old), new=_decoded(it.new)) for it in step.writes]
     return values

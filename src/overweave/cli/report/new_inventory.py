@@ -52,7 +52,7 @@ def _inventory_lines(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> Itera
     if common:
         yield "\nssh:"
         for name, value in common.items():
-            yield _noted(f"  {name}: {_yaml_value(value)}", "the same for all hosts")
+            yield _noted(f"  {name}: {yaml_value(value)}", "the same for all hosts")
     yield "\nhosts:"
     # A tunnel has addresses of its own, and the inventory names those below it.
     chosen, refused = underlay_addresses(facts.with_fleet(replace(wanted, tunnel=resolved.tunnel)))
@@ -81,20 +81,20 @@ def _host_section(
     advertise: Advertise | Refused | None,
     resolved: Fleet,
 ) -> Iterator[str]:
-    yield _noted(f"  {_yaml_value(host.name)}:", _engine(ability, facts))
-    yield _noted(f"    address: {_yaml_value(host.access.address)}", "how ssh reaches it")
+    yield _noted(f"  {yaml_value(host.name)}:", _engine(ability, facts))
+    yield _noted(f"    address: {yaml_value(host.access.address)}", "how ssh reaches it")
     for key, value in access_values(host.access).items():
         if key not in common:
-            yield f"    {key}: {_yaml_value(value)}"
+            yield f"    {key}: {yaml_value(value)}"
     yield from _advertise(host, advertise)
     roles, in_swarm = resolved.host(host.name), bool(resolved.managers)
     yield from _mark("store", host.store, roles.store and not in_swarm, "a server of the cluster store")
     yield from _mark("manager", host.manager, roles.manager and in_swarm, "a manager of the swarm")
     if host.endpoint:
-        yield _noted(f"    endpoint: {_yaml_value(host.endpoint)}", "of its tunnel, as it was given")
+        yield _noted(f"    endpoint: {yaml_value(host.endpoint)}", "of its tunnel, as it was given")
     zones = "hosts of one zone fail together"
     if host.zone:
-        yield _noted(f"    zone: {_yaml_value(host.zone)}", zones)
+        yield _noted(f"    zone: {yaml_value(host.zone)}", zones)
     else:
         yield _noted(
             "    # zone: rack1", f"{zones}, and servers are spread over zones: no host knows its own"
@@ -117,7 +117,7 @@ def _engine(ability: Ability, facts: FleetFacts) -> str:
 def _advertise(host: Host, chosen: Advertise | Refused | None) -> Iterator[str]:
     what = "what faces the other hosts"
     if host.advertise is not None:
-        yield _noted(f"    advertise: {_yaml_value(host.advertise)}", f"{what}, as it was given")
+        yield _noted(f"    advertise: {yaml_value(host.advertise)}", f"{what}, as it was given")
     elif isinstance(chosen, Advertise):
         yield _noted(
             f"    # advertise: {chosen.address}",
@@ -143,7 +143,7 @@ def _backend(wanted: Fleet, abilities: Abilities) -> str:
 
 
 def _network_section(network: Network, chosen: Mapping[str, Advertise]) -> Iterator[str]:
-    yield f"  name: {_yaml_value(network.name)}"
+    yield f"  name: {yaml_value(network.name)}"
     yield _noted(f"  subnet: {network.subnet}", "must not overlap a route or a docker network of any host")
     smallest = min(chosen.values(), key=lambda advertise: advertise.mtu, default=None)
     remark = "of the UNDERLAY; containers get 50 less"
@@ -155,7 +155,7 @@ def _network_section(network: Network, chosen: Mapping[str, Advertise]) -> Itera
             f"{remark}. The smallest of the advertise interfaces",
         )
     if network.options:
-        yield _noted(f"  options: {_yaml_value(dict(network.options))}", "of the overlay driver")
+        yield _noted(f"  options: {yaml_value(dict(network.options))}", "of the overlay driver")
 
 
 def _tunnel_section(resolved: Fleet) -> Iterator[str]:
@@ -177,7 +177,7 @@ def _store_section(wanted: Fleet, resolved: Fleet) -> Iterator[str]:
     if keys:
         yield "store:"
         for key, (value, remark) in keys.items():
-            yield _noted(f"  {key}: {_yaml_value(value)}", remark)
+            yield _noted(f"  {key}: {yaml_value(value)}", remark)
         return
     mark = "" if resolved.managers else f"{len(resolved.servers)} of {len(resolved.hosts)} hosts run one"
     yield _noted("# store:", "a swarm has none" if resolved.managers else "")
@@ -213,7 +213,7 @@ def _store_keys(store: Store, backend: str) -> dict[str, tuple[object, str]]:
 def _swarm_section(wanted: Fleet, resolved: Fleet) -> Iterator[str]:
     if keys := _changed(wanted.swarm):
         yield "swarm:"
-        yield from (f"  {key}: {_yaml_value(value)}" for key, value in keys.items())
+        yield from (f"  {key}: {yaml_value(value)}" for key, value in keys.items())
         return
     used = (
         f"{len(resolved.managers)} of {len(resolved.hosts)} hosts are managers" if resolved.managers else ""
@@ -232,13 +232,13 @@ def _images_section(images: Images) -> Iterator[str]:
         return
     yield "images:"
     if images.probe != Images.probe:
-        yield _noted(f"  probe: {_yaml_value(images.probe)}", purpose)
+        yield _noted(f"  probe: {yaml_value(images.probe)}", purpose)
     if images.archives:
         yield _noted("  archives:", "for hosts without a registry: image -> file")
     for image, archive in images.archives.items():
         more = {"entrypoint": list(archive.entrypoint), "command": list(archive.command)}
         spec = {"path": str(archive.path.absolute())} | {key: value for key, value in more.items() if value}
-        yield f"    {json.dumps(image)}: {_yaml_value(spec if len(spec) > 1 else spec['path'])}"
+        yield f"    {json.dumps(image)}: {yaml_value(spec if len(spec) > 1 else spec['path'])}"
 
 
 def _other_overlays(host: str, facts: FleetFacts, wanted: Fleet) -> Iterator[str]:
@@ -247,7 +247,7 @@ def _other_overlays(host: str, facts: FleetFacts, wanted: Fleet) -> Iterator[str
             yield one_line(f"{network.name} {', '.join(network.subnets)} ({network.scope})", 200)
 
 
-def _yaml_value(value: object) -> str:
+def yaml_value(value: object) -> str:
     """A value as YAML, which includes JSON."""
     match value:
         case IPv4Network():
@@ -255,7 +255,7 @@ def _yaml_value(value: object) -> str:
         case Path():
             return json.dumps(str(value.absolute()), ensure_ascii=False)
         case list():
-            return f"[{', '.join(map(_yaml_value, value))}]"
+            return f"[{', '.join(map(yaml_value, value))}]"
         case str() if WORDS.fullmatch(value) and value.lower() not in NO_WORDS:
             return value
         case _:

@@ -27,6 +27,7 @@ from overweave.remote.facts.audit_log import AuditLog, Entry
 from overweave.remote.steps import Plan, RestartEngine, Step, WriteFile
 from overweave.remote.steps.packages import hosts_getting_docker
 
+from . import cuts
 from .summed_up import folded, in_json, listed, more, named, shortened, split, worst_first
 from .terminal import Hanging, hung, plain_table
 from .terminal import console as console
@@ -64,15 +65,15 @@ def proof(result: Matrix) -> RenderableType:
 
 
 def interruptions(plan: Plan, *others: str) -> str:
-    """Says what the plan's restarts of engines stop, and ``others``; "" for nothing."""
+    """Says what the plan's restarts of engines stop, ``others``, and what its policy cuts; "" for nothing."""
     stopped = []
     for step in plan.steps:
         if isinstance(step, RestartEngine):
             stopped.append(f"the engine of {step.host}")
             stopped += [f"{name} on {step.host}" for name in step.stops if name not in step.deletes]
-    if not (names := ", ".join([*stopped, *others])):
-        return ""
-    return " ".join([f"These stop for a moment: {names}.", *describe_deleted(plan)])
+    names = ", ".join([*stopped, *others])
+    stops = [f"These stop for a moment: {names}.", *describe_deleted(plan)] if names else []
+    return " ".join([*stops, cuts.question(plan)]).strip()
 
 
 def _summary(result: Plan) -> Iterator[Text]:
@@ -91,6 +92,7 @@ def _summary(result: Plan) -> Iterator[Text]:
     for what, names in restarts.items():
         yield Text(f"{what}: {names or 'none'}", style="yellow" if names else "")
     yield from (Text(sentence, style="bold") for sentence in describe_deleted(result))
+    yield from cuts.lines(result)
     if LOUDNESS.get() is not Loudness.VERBOSE and any(map(_difference, result.steps)):
         yield Text("--verbose shows what changes in files", style="dim")
 

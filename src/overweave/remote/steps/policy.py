@@ -60,14 +60,29 @@ else
 
 
 @frozen
+class Cut:
+    """Connections that a policy forbids: ``open`` ones, and those that have ended lately. ``rules`` are the
+    numbers of the rules that select one of the ends."""
+
+    client: str
+    server: str
+    port: str
+    connections: int
+    open: int
+    rules: tuple[int, ...]
+
+
+@frozen
 class SetPolicy(FileStep):
     """Write the policy's ``text``, or remove it if that is "", and wait until the kernel enforces that.
-    ``there``: the host has one now. ``cuts`` describes the open connections on this host that it forbids."""
+    ``there``: the host has one now. ``cuts`` are this host's connections that it forbids, and ``unread``
+    says why there may be more."""
 
     text: str = field(repr=False)
     rules: int
     there: bool = False
-    cuts: tuple[str, ...] = field(default=(), compare=False)
+    cuts: tuple[Cut, ...] = field(default=(), compare=False, repr=False)
+    unread: str = field(default="", compare=False, repr=False)
 
     def __str__(self) -> str:
         if not self.text:

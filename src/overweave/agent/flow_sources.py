@@ -1,0 +1,108 @@
+"""What the kernel remembers of connections in this network namespace, counted by their ends."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import struct
+from collections import Counter
+from typing import TYPE_CHECKING, NamedTuple
+
+from .conntrack import ASSURED, SEEN_REPLY, address_text, connections
+from .listeners import NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, TCP_LISTEN
+from .netlink import DUMP, NETFILTER, NFTABLES, ask, attribute, attributes, open_socket
+from .policy_tables import FIRST_CLIENT_PORT
+from .routed_config import POLICY_TABLE
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+TCP, UDP = socket.IPPROTO_TCP, socket.IPPROTO_UDP
+TRACKED_OPEN = 3
+SOCKET_OPEN, SOCKET_CLOSING = 1, (4, 5, 6, 8, 9, 11)
+"""States of TCP: connection tracking has other numbers than sockets."""
+INET, GET_ELEMENTS = 1, 13
+
+
+class Alike(NamedTuple):
+    """Connections that differ only in the client's port. The client has ``called`` an address and a port,
+    which NAT may have changed to ``server`` and ``port``. ``backwards``: by their ports, the client is the
+    server."""
+
+    client: str
+    server: str
+    protocol: int
+    port: int
+    called: tuple[str, int]
+    is_open: bool
+    answered: bool = True
+    backwards: bool = False
+
+
+def tracked() -> dict[Alike, int]:
+    """Without TCP that got no further than its handshake, as the probes of `check`. Raises `OSError`."""
+    counts = Counter(
+        (
+            there.source,
+            back.source,
+            there.protocol,
+            back.source_port,
+            (there.target, there.target_port),
+            there.protocol != TCP or state == TRACKED_OPEN,
+            bool(status & SEEN_REPLY),
+            there.source_port < FIRST_CLIENT_PORT <= there.target_port,
+        )
+        for there, back, status, state in connections()
+        if there.protocol != TCP or status & ASSURED
+    )
+    return {Alike._make(key): count for key, count in counts.items()}
+
+
+def ipv6_sockets() -> dict[Alike, int]:
+    """Docker has a container's kernel track only IPv4. Raises `OSError`."""
+    counts: Counter[Alike] = Counter()
+    for protocol in (TCP, UDP):
+        sockets = []
+        # The kernel may lack the module for a protocol.
+        with contextlib.suppress(FileNotFoundError):
+            sockets = list(_sockets(protocol))
+        listening = {own[1] for state, own, _ in sockets if state == TCP_LISTEN}
+        for state, own, peer in sockets:
+            if state != TCP_LISTEN and peer[1]:
+                serves = own[1] in listening or own[1] < FIRST_CLIENT_PORT <= peer[1]
+                client, server = (peer, own) if serves else (own, peer)
+                counts[Alike(client[0], server[0], protocol, server[1], server, state == SOCKET_OPEN)] += 1
+    return counts
+
+
+def _sockets(protocol: int) -> Iterator[tuple[int, tuple[str, int], tuple[str, int]]]:
+    """The state, the own end and the peer of each, from its inet_diag_msg."""
+    states = sum(1 << state for state in (SOCKET_OPEN, *SOCKET_CLOSING, TCP_LISTEN))
+    request = struct.pack("=BB2xI48x", socket.AF_INET6, protocol, states)
+    with open_socket(NETLINK_SOCK_DIAG) as sock:
+        for message in ask(sock, SOCK_DIAG_BY_FAMILY, request, DUMP):
+            state, own_port, peer_port, own, peer = struct.unpack_from("!xB2xHH16s16s", message)
+            yield state, (address_text(own), own_port), (address_text(peer), peer_port)
+
+
+def dropped() -> Iterator[tuple[str, str, int, int]]:
+    """Client, server, protocol and port from the policy's sets. By netlink, since each version of `nft`
+    prints them otherwise. Raises `OSError`."""
+    for name, size in (("dropped_ip", 4), ("other_ip", 4), ("dropped_ip6", 16), ("other_ip6", 16)):
+        with contextlib.suppress(FileNotFoundError):
+            for key in _keys(name):
+                # Each part of a key takes a multiple of four bytes.
+                client, server, protocol, port = struct.unpack_from(f"!{size}s{size}sB3xH", key + bytes(2))
+                yield address_text(client), address_text(server), protocol, port
+
+
+def _keys(name: str) -> Iterator[bytes]:
+    """As in linux/netfilter/nf_tables.h: a list of elements, each with its key's value."""
+    names = attribute(1, f"{POLICY_TABLE}\0".encode()) + attribute(2, f"{name}\0".encode())
+    with open_socket(NETFILTER) as sock:
+        for message in ask(sock, NFTABLES << 8 | GET_ELEMENTS, struct.pack("B3x", INET) + names, DUMP):
+            elements = attributes(message[4:]).get(3, b"")
+            while elements:
+                size = max(struct.unpack_from("=H", elements)[0], 4)
+                yield attributes(attributes(elements[4:size])[1])[1]
+                elements = elements[size + -size % 4 :]
