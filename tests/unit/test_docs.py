@@ -78,7 +78,9 @@ def test_the_inventory_reference_has_every_key_that_is_taken():
     common = {f"hosts.NAME.{name}" for name in ("key", "known_hosts", "jump", "proxy_command")}
     # So are the keys of a policy's selectors, and those of a peer.
     taken = {re.sub(r"^policy\.allow\.to", "policy.allow.from", key) for key in keys_of(schema, schema, "")}
-    taken = {re.sub(r"^policy.*\.(label|project|service|name)$", r"policy.to.\1", key) for key in taken}
+    taken -= {
+        key for key in taken if re.match(r"policy\.(from|allow\.from\.(label|project|service|name))", key)
+    }
     groups = {name for name in taken if any(key.startswith(f"{name}.") for key in taken)}
     assert taken - groups - common == told & taken - groups
     assert told - taken == {"store.options.log_level", "images.archives.IMAGE"}
