@@ -27,6 +27,7 @@ nav:
       - inventories.md
       - backends.md
       - routed.md
+      - flannel.md
       - policy.md
       - bgp.md
       - flows.md

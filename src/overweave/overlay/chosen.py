@@ -48,7 +48,8 @@ def choices(facts: FleetFacts) -> Chosen:
 def _mtu(facts: FleetFacts) -> tuple[int | None, str]:
     own = underlay_addresses(facts)[0].values()
     if facts.fleet.network.mtu:
-        return facts.fleet.network.mtu, "it was given"
+        by_flannel = facts.fleet.routed.mode == "flannel"
+        return facts.fleet.network.mtu, "flannel passes it" if by_flannel else "it was given"
     if network := kept_overlay(facts):
         return underlay_mtu(network, (one.address for one in own)), "the network has it"
     if tunnels := [host.tunnel.settings.mtu for host in facts.hosts.values() if host.tunnel.settings]:

@@ -19,7 +19,8 @@ from overweave.remote.steps import some
 
 from . import slices
 
-APART = "or add `--mode vxlan` for a network that is apart from flannel"
+OTHER_BIP = "give the engine another `bip`, such as 172.17.0.1/16, and restart it"
+"""Without any, docker0 keeps its subnet."""
 MOST_SUBNET_BITS = 16
 """Agents tell each other the number of their slice in two bytes."""
 
@@ -60,10 +61,15 @@ def vxlan_port(fleet: Fleet, hosts: Mapping[str, HostFacts], *, shared: bool = F
 
 def refusals(facts: FleetFacts) -> Iterator[Finding]:
     """Before a deployment."""
+    if facts.fleet.routed.mode == FLANNEL:
+        apart = "; or add `--mode vxlan` for a network that is apart from flannel"
+        is_new = not slices.configs(facts.fleet, facts.hosts)
+        yield from (replace(finding, fix=finding.fix + apart * is_new) for finding in _misfits(facts))
+
+
+def _misfits(facts: FleetFacts) -> Iterator[Finding]:
     fleet, found = facts.fleet, leases(facts.fleet, facts.hosts)
-    if fleet.routed.mode != FLANNEL:
-        return
-    yield from _daemons(facts, f"start flanneld there, or leave that host out; {APART}")
+    yield from _daemons(facts, "start flanneld there, or leave that host out")
     if not found:
         return
     yield from _disagreements(found) or _contradictions(fleet, next(iter(found.values())))
@@ -73,7 +79,7 @@ def refusals(facts: FleetFacts) -> Iterator[Finding]:
                 "flannel.subnet",
                 f"{one_line(user, 80)} uses flannel's subnet {lease.subnet} already",
                 matters="two bridges would hand out the same addresses",
-                fix=f"take it off that subnet (docker0 has it from the engine's `bip`); {APART}",
+                fix=OTHER_BIP if user == "docker0" else "remove that, or give it another subnet",
                 host=name,
             )
     yield from _routes(facts)
@@ -101,7 +107,7 @@ def _disagreements(found: Mapping[str, Lease]) -> list[Finding]:
         other = holders.setdefault(lease.subnet, name)
         if (lease.whole, lease.subnet.prefixlen) != (usual.whole, usual.subnet.prefixlen):
             seen = f"flannel gives it {lease}, and {first} {usual}"
-            fix = f"name only hosts of one flannel network, with subnets of one size; {APART}"
+            fix = "name only hosts of one flannel network, with subnets of one size"
             findings.append(error("flannel.range", seen, fix=fix, host=name))
         elif other != name:
             seen = f"flannel gives it {lease.subnet}, as it does {other}"
@@ -119,11 +125,11 @@ def _contradictions(fleet: Fleet, lease: Lease) -> Iterator[Finding]:
         (fleet.network.ipv6, "has only IPv4", "--ipv6"),
     ):
         if contradicts:
-            fix = f"leave {option} out, also in the inventory; {APART}"
+            fix = f"leave {option} out, also in the inventory"
             yield error("flannel.options", f"a network on flannel {seen}", fix=fix)
     if length > min(slices.SMALLEST, lease.whole.prefixlen + MOST_SUBNET_BITS):
         seen = f"flannel's subnets are too small, or too many: /{length} of {lease.whole}"
-        yield error("flannel.range", seen, fix=f"give flannel a shorter SubnetLen; {APART}")
+        yield error("flannel.range", seen, fix="give flannel a shorter SubnetLen")
 
 
 def _users(host: HostFacts, subnet: IPv4Network, own: str) -> Iterator[str]:
@@ -138,7 +144,7 @@ def _users(host: HostFacts, subnet: IPv4Network, own: str) -> Iterator[str]:
 
 def _routes(facts: FleetFacts) -> Iterator[Finding]:
     """Only of VXLAN, whose routes flanneld does not restore. Its cloud backends have none on the hosts."""
-    found = leases(facts.fleet, facts.hosts)
+    found = {n: lease for n, lease in leases(facts.fleet, facts.hosts).items() if facts.hosts[n].flannel.runs}
     for name, own in found.items():
         host = facts.hosts[name]
         routed = {own.subnet, *(route.destination for route in host.interfaces.routes)}
@@ -151,10 +157,7 @@ def _routes(facts: FleetFacts) -> Iterator[Finding]:
 
 def faults(facts: FleetFacts) -> Iterator[Finding]:
     """Of a network in use."""
-    if facts.fleet.routed.mode != FLANNEL:
-        return
-    configs = slices.configs(facts.fleet, facts.hosts)
-    if not configs:
+    if facts.fleet.routed.mode != FLANNEL or not (configs := slices.configs(facts.fleet, facts.hosts)):
         return
     facts = replace(facts, fleet=facts.fleet.only(configs))
     yield from (*_daemons(facts, "start flanneld there"), *_routes(facts))

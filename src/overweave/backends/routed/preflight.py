@@ -109,7 +109,8 @@ def _direct_links(plan: RoutedPlanner) -> Iterator[Finding]:
 
 def measure(session: Session, facts: FleetFacts) -> FleetFacts:
     """The facts with the findings that need more questions, or packets."""
-    if facts.fleet.routed.mode == FLANNEL and (leased := flannel.leases(facts.fleet, facts.hosts)):
+    leased = flannel.leases(facts.fleet, facts.hosts)
+    if facts.fleet.routed.mode == FLANNEL and leased and not slices.configs(facts.fleet, facts.hosts):
         taken = (
             f"its range {next(iter(leased.values())).whole}, its routes and the MTU {facts.fleet.network.mtu}"
         )
