@@ -66,14 +66,13 @@ def hops(source: End, target: End, network: Network, known: Mapping[str, str]) -
 
 def _over_flannel(source: End, target: End) -> list[Hop]:
     """Its backend decides which interface that is, and how packets go from there."""
-    found = []
-    for end, other in ((source, target), (target, source)):
-        assert end.side.routed
-        config = end.side.routed._replace(
-            interface=end.side.routes[other.endpoint.address].device or "flannel"
-        )
-        found += [_route(source, target, config)] if end is source else []
-        found += [replace(_interface(end, config), what="flannel carries the packet between the hosts")]
+    assert source.side.routed
+    config, what = source.side.routed, "flannel carries the packet between the hosts"
+    near, far = source.side.routes[target.endpoint.address], target.side.routes[source.endpoint.address]
+    found = [_route(source, target, config._replace(interface=near.device or "flannel"))]
+    for end, route in ((source, near), (target, far)):
+        if route.device:
+            found.append(replace(_interface(end, config._replace(interface=route.device)), what=what))
     fix = "restart flanneld there"
     return [replace(hop, problems=tuple(replace(p, fix=fix) for p in hop.problems)) for hop in found]
 
