@@ -26,14 +26,14 @@ WITHOUT_NAT = (
 )
 
 
-def repository(suite):
-    """A folder with bird2 and all that it needs, fetched once."""
-    folder = cache_root() / f"bird2-{suite}"
+def repository(suite, package="bird2"):
+    """A folder with a package and all that it needs, fetched once."""
+    folder = cache_root() / f"{package}-{suite}"
     with locked(cache_root() / "bird2.lock"):
         if not folder.is_dir():
             rootfs = folder.with_name(f".{folder.name}")
             shutil.rmtree(rootfs, ignore_errors=True)
-            packages.download(("bird2",), suite, rootfs)
+            packages.download((package,), suite, rootfs)
             packages.write_index(archives := rootfs / "var/cache/apt/archives")
             archives.rename(folder)
             shutil.rmtree(rootfs)
@@ -47,14 +47,14 @@ def upload(bed, name, folder, to):
     assert bed.lab.host(name).run(("sh", "-c", unpack), stdin=packed.getvalue()).ok
 
 
-def offer(bed, name):
-    """Let a host's apt find BIRD. Its lists don't have it yet."""
-    upload(bed, name, repository(recipe(bed.lab.host(name).engine).suite), "/srv/bird2")
-    bed.do(name, "echo 'deb [trusted=yes lang=none] file:/srv/bird2 ./' >> /etc/apt/sources.list")
+def offer(bed, name, package="bird2"):
+    """Let a host's apt find a package. Its lists don't have it yet."""
+    upload(bed, name, repository(recipe(bed.lab.host(name).engine).suite, package), f"/srv/{package}")
+    bed.do(name, f"echo 'deb [trusted=yes lang=none] file:/srv/{package} ./' >> /etc/apt/sources.list")
 
 
-def install(bed, name):
-    bed.do(name, "apt-get -qq update; DEBIAN_FRONTEND=noninteractive apt-get -qq -y install bird2")
+def install(bed, name, package="bird2"):
+    bed.do(name, f"apt-get -qq update; DEBIAN_FRONTEND=noninteractive apt-get -qq -y install {package}")
 
 
 def address6(bed, name):

@@ -15,6 +15,7 @@ from tests.lab.policies import inside, python, serve, wrong
 from tests.lab.routed import LAN, address
 
 from overweave.agent.routed_config import parse_config
+from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
@@ -79,7 +80,13 @@ class Site:
 
     def state(self):
         packages = {name: self.bed.do(name, PACKAGES) for name in self.fleet}
-        return self.bed.state(), routed.kernels(self.bed, self.fleet), packages
+        # The tunnel's lock files stay until the next boot.
+        kernels = routed.kernels(self.bed, self.fleet).items()
+        return (
+            self.bed.state(),
+            {n: re.sub("/run/overweave-routes.*\n", "", its) for n, its in kernels},
+            packages,
+        )
 
 
 SEEN = """\
@@ -188,7 +195,9 @@ def test_the_life_of_bgp_on_three_engines(tmp_path):
             assert bed.do(name, inside("app") + python(CALLS_BGP, site.at)) == "False\n"
         # Containers still reach other hosts, which are in an admitted network.
         assert routed.pings(bed, "host1", bed.lab.host("host2").address, "app")
-        assert site.findings("check") == set()
+        # Lab hosts have no default route.
+        usual = {("bgp.route", "warning", name) for name in site.fleet}
+        assert site.findings("check") == usual
 
         # Without its tables, a host admits nobody.
         bed.do("host3", "systemctl stop overweave-routed; nft delete table inet overweave_routed")
@@ -198,12 +207,14 @@ def test_the_life_of_bgp_on_three_engines(tmp_path):
 
         bed.do(router, "birdc disable host1_4")
         bed.do("host2", f"systemctl stop {UNIT}")
-        faults = {("bgp.session", "error", "host1"), ("bgp.program", "error", "host2")}
-        assert site.findings() == faults
+        assert site.findings() - usual == {
+            ("bgp.session", "error", "host1"),
+            ("bgp.program", "error", "host2"),
+        }
         bed.do(router, "birdc enable host1_4")
         bed.fab("repair", "--yes")
         learns(bed, router, site.routes(ipv6=True))
-        assert site.findings() == set()
+        assert site.findings() == usual
 
         # A change leaves the other sessions as they are.
         since = "birdc show protocols | grep '^host._4'"
@@ -257,11 +268,37 @@ def test_a_host_with_a_bird_of_its_own_gets_lines_that_work_also_beside_a_tunnel
 
 
 @pytest.mark.long
+def test_a_far_router_learns_the_slices_from_frr_and_after_a_loss_of_power(tmp_path):
+    with site_of(tmp_path, ["28", "26"]) as site:
+        bed = site.bed
+        birds.offer(bed, "host2", "frr")
+        birds.install(bed, "host2", "frr")
+        bed.do("host2", "sed -i s/^bgpd=no/bgpd=yes/ /etc/frr/daemons; systemctl restart frr")
+        ran = site.deploy(bgp=site.bgp | {"routers": [{"address": "198.51.100.1", "as": ROUTER_AS}]}).ok()
+        (command,) = re.findall(r"host2.*`(vtysh .*)`", ran.err)
+        bed.do("host2", command)
+        learns(bed, site.router, routes := site.routes())
+        assert "203.0.113" not in bed.do("host2", "vtysh -c 'show ip bgp'")
+
+        bed.do("host1", "sync")
+        faults.power_off(bed.lab.host("host1"))
+        bed.do(site.router, "birdc restart host1_4")
+        learns(bed, site.router, site.routes("host2"))
+        faults.power_on(bed.lab.host("host1"))
+        for network in (OFFICE, ELSEWHERE):
+            bed.do("host1", f"ip route replace {network} via {site.at}")
+        learns(bed, site.router, routes)
+        for name in site.fleet:
+            site.reaches("office", site.start(name), wanted=True)
+
+
+@pytest.mark.long
 def test_ufw_and_firewalld_forward_for_an_admitted_network_and_keep_the_host_closed(tmp_path):
     with site_of(tmp_path, ["28", "28"], like=["ubuntu", "rhel", "debian"]) as site:
         bed = site.bed
         site.want(open_firewall=True)
         assert "BIRD in EPEL" in site.deploy(bgp=site.bgp).said
+        assert [bed.do(name, "find /var/lib -path '*/overweave/bgp*'") for name in site.fleet] == ["", ""]
         for package in ("bird2", "libssh-4"):
             (archive,) = birds.repository("forky").glob(f"{package}_*.deb")
             subprocess.run(("dpkg-deb", "-x", archive, tmp_path / "bird"), check=True)

@@ -46,6 +46,8 @@ def trace(
     directions. Marks the first broken hop with its remedy. Changes nothing. Exit code 1 if the packet does
     not arrive in both directions, or nothing listens at --port.
 
+    Names the rules of a policy that drop a packet. If they drop the pings, --port decides the exit code.
+
     If the target is a service of the swarm, the path leads through its virtual address to one of its tasks.
 
     Example: fab trace web db -H host1,host2 --capture

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from overweave.networks.trace.find_container import Alias
-from overweave.networks.trace.model import Calls, Hop, Trace, TracedPath
+from overweave.networks.trace.model import Calls, Forbidden, Hop, Trace, TracedPath
 from overweave.networks.trace.port import PortCheck
 
 from . import data
@@ -18,7 +18,15 @@ def trace(result: Trace) -> Data:
         "ok arrives verdict from to network driver captured stopped there back cause broken calls alias port"
     )
     cause = result.cause and data.finding(result.cause)
-    return report("trace", result, names, verdict=verdict(result), cause=cause, notes=result.notes)
+    return report(
+        "trace",
+        result,
+        names,
+        verdict=verdict(result),
+        cause=cause,
+        notes=result.notes,
+        policy=result.forbidden,
+    )
 
 
 @plain.register
@@ -30,6 +38,11 @@ def _alias(alias: Alias) -> Data:
 def _port(check: PortCheck) -> Data:
     names = "address ok arrives listens bound other_ports"
     return keys(check.port, "number protocol") | keys(check, names, detail=port_words(check))
+
+
+@plain.register
+def _forbidden(one: Forbidden) -> Data:
+    return keys(one, "from to packet dropped direction rules allowed")
 
 
 @plain.register

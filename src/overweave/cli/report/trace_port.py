@@ -45,15 +45,18 @@ def port_words(check: PortCheck) -> str:
     return f"{check.address}, {check.port}: {fate}; {_listener(check)}"
 
 
-def port_verdict(check: PortCheck) -> str:
-    """Why a port fails although pings pass."""
-    if not check.listens:
+def port_verdict(check: PortCheck, *, pinged: bool = True) -> str:
+    """Why a port fails although pings pass. Not ``pinged``: the policy drops them, and allows the port."""
+    look = "look for a firewall rule in the containers or on their hosts"
+    if not check.listens and (pinged or check.arrives or check.answer):
         return f"the network works, but at {check.port} {_listener(check)}"
     if check.problem or (check.arrives is None and check.answer != CLOSED):
-        return f"pings pass, and {check.port} could not be checked"
-    return (
-        f"pings pass and {check.port} does not: look for a firewall rule in the containers or on their hosts"
-    )
+        return (
+            f"{'pings pass' if pinged else 'the policy drops pings'}, and {check.port} could not be checked"
+        )
+    if not pinged:
+        return f"the policy allows {check.port}, but it does not pass: run `fab doctor`, or {look}"
+    return f"pings pass and {check.port} does not: {look}"
 
 
 def _listener(check: PortCheck) -> str:

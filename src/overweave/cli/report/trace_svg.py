@@ -13,8 +13,9 @@ from overweave.core.printable import one_line
 from overweave.networks.trace.model import Hop, Kind, Space, Trace, TracedPath
 
 from .svg import escaped, picture
+from .trace_policy import policy_words
 from .trace_port import alias_lines, port_words
-from .trace_text import calls_words, echo_words, seen_words, verdict
+from .trace_text import calls_words, ping_words, seen_words, verdict
 
 NODE_WIDTH, NODE_HEIGHT, GAP = 330, 50, 16
 PAD, TITLE = 14, 26
@@ -226,8 +227,8 @@ def _foot(result: Trace) -> Iterator[tuple[str, str]]:
     """The class and the words of each paragraph below the picture."""
     for path in result.ways:
         yield (
-            "good" if path.arrives else "bad",
-            f"ping {path.source} → {path.target}: {echo_words(path.echo)}",
+            "soft" if path.is_closed else "good" if path.arrives else "bad",
+            f"ping {path.source} → {path.target}: {ping_words(path)}",
         )
     if calls := result.calls:
         yield "good" if calls.verdict.ok else "bad", calls_words(calls)
@@ -235,6 +236,7 @@ def _foot(result: Trace) -> Iterator[tuple[str, str]]:
         yield from (("soft" if alias.ok else "bad", line) for line in alias_lines(alias))
     if port := result.port:
         yield "good" if port.ok else "bad", port_words(port)
+    yield from (("soft" if one.dropped else "bad", policy_words(one)) for one in result.forbidden)
     if cause := result.cause:
         yield "bad", f"{cause.where}: {cause.seen}"
         yield "soft", f"fix: {cause.fix}"

@@ -16,6 +16,7 @@ from overweave.networks.trace.model import Calls, Hop, Kind, Space, Trace, Trace
 from overweave.overlay.syn_verdicts import is_red
 
 from .terminal import Hanging
+from .trace_policy import policy_verdict, policy_words
 from .trace_port import alias_lines, port_verdict, port_words
 
 WIDTH = 80
@@ -75,8 +76,10 @@ def _trace_lines(result: Trace, signs: Signs, width: int) -> Iterator[Text]:
         yield from _back(result.back, signs, width)
     for number, path in enumerate(result.ways):
         if path.echo is not None:
-            words = f"{path.source} -> {path.target}: {echo_words(path.echo)}"
-            yield _labelled("ping" * (number == 0), words, _style(path.arrives))
+            words = f"{path.source} -> {path.target}: {ping_words(path)}"
+            yield _labelled(
+                "ping" * (number == 0), words, "yellow" if path.is_closed else _style(path.arrives)
+            )
     if result.calls is not None:
         yield _labelled("calls", calls_words(result.calls), _style(result.calls.verdict.ok))
     if result.alias is not None:
@@ -85,6 +88,8 @@ def _trace_lines(result: Trace, signs: Signs, width: int) -> Iterator[Text]:
             yield _labelled("name" * (at == 0), line, style)
     if result.port is not None:
         yield _labelled("port", port_words(result.port), _style(result.port.ok))
+    for at, one in enumerate(result.forbidden):
+        yield _labelled("policy" * (at == 0), policy_words(one), "yellow" if one.dropped else "bold red")
     yield from (_labelled("note", note) for note in result.notes)
     yield from _broken(result)
     yield _labelled("verdict", verdict(result), "bold green" if result.ok else "bold red")
@@ -118,18 +123,22 @@ def verdict(result: Trace) -> str:
     """The result in one sentence."""
     if result.stopped is not None:
         return result.stopped.seen
+    if words := policy_verdict(result):
+        return words
     if result.ok:
         listens = f", and a program listens at {result.port.port}" if result.port else ""
         several = len(result.alias.projects) if result.alias else 0
         astray = "; but the name leads into more than one project" if several > 1 else ""
         return f"the packet arrives in both directions{listens}{astray}"
-    if result.arrives and result.broken is None:
+    if result.passes and result.broken is None:
+        if result.port and result.cause:
+            return f"{result.port.port} does not arrive: the cause is on {result.cause.where}"
         if result.port and not result.port.ok:
-            return port_verdict(result.port)
+            return port_verdict(result.port, pinged=not (result.there and result.there.is_closed))
         return "the packet arrives, but the client's DNS does not know the name: run `fab doctor`"
-    if result.broken is not None and result.arrives:
+    if result.broken is not None and result.passes:
         return "the packet arrives, but a hop on its path is misconfigured"
-    dead = [path for path in result.ways if path.echo and not path.echo.answered]
+    dead = [path for path in result.ways if path.echo and not (path.echo.answered or path.is_closed)]
     if result.calls is not None and all(path.arrives for path in result.ways):
         if not is_red(result.calls.verdict):
             return "not every task was checked: the hosts of all tasks must be given, and have Python"
@@ -155,6 +164,10 @@ def verdict(result: Trace) -> str:
 def calls_words(calls: Calls) -> str:
     sees = f"; the service sees the client as {', '.join(calls.seen_as)}" if calls.seen_as else ""
     return f"{calls.address}, TCP {calls.port}: {calls.verdict.detail}{sees}"
+
+
+def ping_words(path: TracedPath) -> str:
+    return "dropped by the policy" if path.is_closed else echo_words(path.echo)
 
 
 def echo_words(echo: Echo | None) -> str:

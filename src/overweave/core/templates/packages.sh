@@ -170,6 +170,10 @@ remove() { # PACKAGE...
   done
   for package; do echo "${package%:*} stays: other packages need it"; done
 }
+tidy() {
+  [ -s "$list" ] || rm -f "$list"
+  rmdir "$(dirname "$list")" 2> /dev/null
+}
 
 scratch=$(mktemp -d) || exit
 trap 'rm -rf "$scratch"' EXIT
@@ -185,6 +189,8 @@ try | find_docker | install_docker)
   exit
   ;;
 install)
+  # Also if it fails: no undo looks at an empty list.
+  trap 'rm -rf "$scratch"; tidy' EXIT
   mkdir -p "$(dirname "$list")"
   case $manager in
   apt-get) install_debs "$@" ;;
@@ -205,6 +211,5 @@ remove)
   rm -f "$list"
   ;;
 esac
-[ -s "$list" ] || rm -f "$list"
-rmdir "$(dirname "$list")" 2> /dev/null
+tidy
 true

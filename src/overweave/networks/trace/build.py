@@ -153,7 +153,7 @@ def with_capture(trace: Trace, capture: Capture, port: int) -> Trace:
     )
     there = replace(there, hops=tuple(_with_seen(hop, capture) for hop in there.hops))
     trace = replace(trace, there=there, captured=True, notes=(*trace.notes, *notes))
-    if echo.whole or trace.broken:
+    if echo.whole or trace.broken or there.is_closed:
         return trace
     size = echo.size if echo.answered else 0
     if lost := _with_loss(there, capture, port, reply=False, size=size):

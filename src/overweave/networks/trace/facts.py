@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import field, replace
 
+from overweave.agent.policy import Rule
 from overweave.agent.routed_config import Config
 from overweave.core.command import query, query_file, query_script
 from overweave.core.frozen import frozen
@@ -21,7 +22,7 @@ from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.namespaces import HOST, Link, Namespace
 from overweave.remote.facts.parsing import ip, ipv4, reading_answer
 from overweave.remote.facts.question import Question, ask_all
-from overweave.remote.facts.routed import SETTINGS, config_of
+from overweave.remote.facts.routed import RULES, SETTINGS, config_of, policy_of
 from overweave.remote.facts.swarm import certificate
 from overweave.remote.facts.tunnel import TunnelFacts
 
@@ -56,6 +57,7 @@ class Side:
     uses_store: bool = False
     routed: Config | None = None
     """Its settings, if the network is a routed one."""
+    policy: tuple[Rule, ...] = ()
 
     @property
     def links(self) -> Sequence[Link]:
@@ -95,8 +97,8 @@ def gather_ends(reader: Reader, ends: Sequence[ContainerFact], network_id: str) 
     overlay = namespaces.pattern(network_id) if re.fullmatch(r"[0-9a-z]{10,64}", network_id) else ""
     paths = {end.id: end.sandbox for end in ends if end.running}
     question = namespaces.ask("", *paths.values(), *([overlay] if overlay else []))
-    answer, routing, flag, file, *kept = reader.ask(
-        question.query, SETTINGS, *_ENGINE, *certificate.question.queries
+    answer, routing, rules, flag, file, *kept = reader.ask(
+        question.query, SETTINGS, RULES, *_ENGINE, *certificate.question.queries
     )
     spaces = namespaces.parse_namespaces(answer, question.mark)
     own = spaces.get(HOST)
@@ -119,6 +121,7 @@ def gather_ends(reader: Reader, ends: Sequence[ContainerFact], network_id: str) 
         vtep=vtep or ip(reader.reached_at),
         uses_store=bool(flag_or_setting),
         routed=routed,
+        policy=policy_of(rules.stdout) if routed else (),
     )
 
 

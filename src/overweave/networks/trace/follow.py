@@ -9,7 +9,7 @@ from dataclasses import replace
 from overweave.overlay.session import Session
 from overweave.remote.facts.containers import ContainerFact, Endpoint
 
-from . import capture, echo
+from . import capture, echo, policy
 from . import facts as sides_of
 from .build import after_lookup, network_of, places, size_of, trace_path, with_capture, with_echoes
 from .capture import Capture
@@ -18,12 +18,19 @@ from .echo import Echo
 from .ends import End
 from .facts import Side
 from .model import Network, Space, Trace
+from .port import Port, check_port
 
 
 def follow(
-    session: Session, result: Trace, ends: Sequence[ContainerFact], shared: Sequence[Endpoint], *, watch: bool
+    session: Session,
+    result: Trace,
+    ends: Sequence[ContainerFact],
+    shared: Sequence[Endpoint],
+    *,
+    watch: bool,
+    port: Port | None = None,
 ) -> Trace:
-    """``result`` with the paths on the first of the ``shared`` networks."""
+    """``result`` with the paths on the first of the ``shared`` networks, and with the probe of a ``port``."""
     endpoint, *others = shared
     session.progress("", f"reading the path on network {endpoint.network}")
     pair = gather_ends(session, ends, endpoint.network_id)
@@ -44,6 +51,9 @@ def follow(
         traced = after_lookup(
             traced, with_echoes(_paths(session, result, again, network), echo_there, echo_back)
         )
+    traced = policy.with_pings(traced, *pair)
+    if port:
+        traced = policy.with_port(traced, check_port(session, ends[0], ends[1], network.id, port), *pair)
     return traced if watched is None else with_capture(traced, watched, pair[0].side.port)
 
 

@@ -25,11 +25,12 @@ ENTRIES = (Kind.NEIGHBOUR, Kind.FORWARDING)
 def with_cause(session: Session, trace: Trace) -> Trace:
     """The trace with the fault that doctor and the proof name for its two hosts, if there is one."""
     hosts = tuple(dict.fromkeys(hop.space.host for path in trace.ways for hop in path.hops))
-    if (
-        trace.driver not in ("overlay", "routed")
-        or len(hosts) < 2
-        or all(path.arrives for path in trace.ways)
-    ):
+    tried = [path for path in trace.ways if not path.is_closed]
+    # If the policy drops the pings, only a port that it allows can show a dead path.
+    port = trace.port if trace.there and trace.there.is_closed and not trace.forbidden_port else None
+    is_port_lost = bool(port and not (port.answer or port.arrives or port.problem))
+    is_sound = all(path.arrives for path in tried) and not is_port_lost
+    if trace.driver not in ("overlay", "routed") or len(hosts) < 2 or is_sound:
         return trace
     # A copy: a host that is left out from here on has still taken part in the trace.
     session = replace(session)
@@ -42,7 +43,7 @@ def with_cause(session: Session, trace: Trace) -> Trace:
     except (Refused, UsageError):
         # A trace also works on hosts that don't make one fleet.
         return trace
-    dead = any(path.echo and not path.echo.answered for path in trace.ways)
+    dead = is_port_lost or any(path.echo and not path.echo.answered for path in tried)
     outage = Outage.DATA if dead else Outage.SIZE
     if trace.broken and trace.broken.kind in ENTRIES:
         outage |= Outage.CONTROL

@@ -115,6 +115,29 @@ class Hop:
 
 
 @frozen
+class Selecting:
+    """A rule of a policy: its number from 1, and its selector in words."""
+
+    number: int
+    selector: str
+
+
+@frozen
+class Forbidden:
+    """A ``packet`` that was sent although the policy forbids it, as in icmp or tcp/5432. It was ``dropped``,
+    or else it arrived. The ``rules`` limit the target's ingress or the source's egress, as ``direction``
+    says. ``allowed`` are the ports that the source may call."""
+
+    source: str
+    target: str
+    packet: str
+    direction: str
+    rules: tuple[Selecting, ...]
+    allowed: tuple[str, ...]
+    dropped: bool
+
+
+@frozen
 class TracedPath:
     """From ``source`` to ``target``, containers as ``NAME on HOST``; ``echo`` is None where none was sent."""
 
@@ -123,6 +146,7 @@ class TracedPath:
     address: str
     hops: tuple[Hop, ...]
     echo: Echo | None = None
+    forbidden: Forbidden | None = None
 
     @property
     def broken(self) -> Hop | None:
@@ -131,6 +155,11 @@ class TracedPath:
     @property
     def arrives(self) -> bool:
         return self.echo is not None and self.echo.whole
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the policy has dropped its pings, so that their loss says nothing of the network."""
+        return self.forbidden is not None and self.forbidden.dropped
 
 
 @frozen
@@ -173,6 +202,7 @@ class Trace:
     port: PortCheck | None = None
     cause: Finding | None = None
     uses_store: bool = False
+    forbidden_port: Forbidden | None = None
 
     @property
     def ways(self) -> Iterator[TracedPath]:
@@ -191,6 +221,19 @@ class Trace:
         return self.stopped is None and called and bool(paths) and all(path.arrives for path in paths)
 
     @property
+    def forbidden(self) -> tuple[Forbidden, ...]:
+        return tuple(filter(None, (*(path.forbidden for path in self.ways), self.forbidden_port)))
+
+    @property
+    def passes(self) -> bool:
+        """As `arrives`, without the pings that the policy drops. The source's pings or a port must count."""
+        if not any(path.is_closed for path in self.ways):
+            return self.arrives
+        is_tried = self.port is not None or (self.there is not None and self.there.arrives)
+        return is_tried and all(path.arrives or path.is_closed for path in self.ways)
+
+    @property
     def ok(self) -> bool:
         checks = (check for check in (self.alias, self.port) if check)
-        return self.arrives and self.broken is None and all(check.ok for check in checks)
+        holds = all(one.dropped for one in self.forbidden)
+        return self.passes and holds and self.broken is None and all(check.ok for check in checks)

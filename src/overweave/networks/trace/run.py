@@ -16,7 +16,7 @@ from .common_network import common
 from .find_container import Alias, by_service, choose, find_alias, matches
 from .follow import follow
 from .model import Stopped, Trace
-from .port import Port, check_port
+from .port import Port
 from .routed import as_one_network
 
 
@@ -59,10 +59,7 @@ def trace(
     shared = common(first, second, alias.backends[0].network if alias else network)
     if isinstance(shared, Stopped):
         return replace(empty, stopped=shared)
-    result = follow(session, empty, (first, second), shared, watch=watch)
-    if port is None or result.stopped:
-        return result
-    return replace(result, port=check_port(session, first, second, shared[0].network_id, port))
+    return follow(session, empty, (first, second), shared, watch=watch, port=port)
 
 
 def _find_target(

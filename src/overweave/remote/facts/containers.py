@@ -6,10 +6,11 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from ipaddress import IPv4Address, ip_address
 
+from overweave.agent.policy import terms_of
 from overweave.core.frozen import frozen
 from overweave.core.protocols import EngineReader, Json
 
-from .parsing import reading_answer, text, text_at, texts, whole
+from .parsing import nested, reading_answer, text, text_at, texts, whole
 
 SHARES = "container:"
 """The network mode of a container begins with this if it uses the network of another one."""
@@ -51,6 +52,7 @@ class ContainerFact:
     - ``shares`` is the name of the container whose sandbox it uses, "" if it has its own.
     - ``key`` is the name of its sandbox in Docker's folder of namespaces.
     - ``resolv`` is the file on the host that the container sees as /etc/resolv.conf.
+    - ``terms`` are those by which a policy selects the owner of its sandbox.
     """
 
     host: str
@@ -64,6 +66,7 @@ class ContainerFact:
     shares: str = ""
     key: str = ""
     resolv: str = ""
+    terms: frozenset[str] = frozenset()
 
     @property
     def sandbox(self) -> str:
@@ -121,6 +124,7 @@ def fact(raw: Json, owner: Json, host: str) -> ContainerFact:
         shares="" if owner is raw else text(owner["Name"]).lstrip("/"),
         key=text_at(settings, "SandboxKey").rpartition("/")[2] if running else "",
         resolv=text_at(raw, "ResolvConfPath"),
+        terms=terms_of(text(owner["Name"]).lstrip("/"), nested(owner, "Config", "Labels") or {}),
     )
 
 

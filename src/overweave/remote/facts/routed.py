@@ -65,7 +65,7 @@ def config_of(text: str) -> Config | None:
 
 
 @lru_cache(maxsize=4)
-def _policy(text: str) -> tuple[Rule, ...]:
+def policy_of(text: str) -> tuple[Rule, ...]:
     """Usually all hosts have the same."""
     try:
         return parse_policy(text) if text else ()
@@ -81,13 +81,14 @@ def _unheard(text: str) -> dict[int, str]:
 
 
 SETTINGS = query_file('head -c 1048576 "$1"', CONFIG)
+RULES = query_file(f'head -c {MOST_BYTES} "$1"', POLICY)
 
 
 @asks(
     SETTINGS,
     query_file('sh "$1" check 2>&1 | head -c 8192', START),
     query_file('head -c 262144 "$1"', f"{RUN_FOLDER}/state.json"),
-    query_file(f'head -c {MOST_BYTES} "$1"', POLICY),
+    RULES,
     query_file("echo yes", f"/etc/systemd/system/docker.service.requires/{GATE}"),
     query_file("echo yes", BGP_FOLDER),
     *service_queries(UNIT_FILE, KEY, DIGESTED),
@@ -100,7 +101,7 @@ def question(
         config=config_of(config.stdout),
         gaps=tuple(one_line(line, 200) for line in re.findall(r".+", gaps.stdout)),
         unheard=_unheard(state.stdout),
-        policy=_policy(policy.stdout),
+        policy=policy_of(policy.stdout),
         gate_enabled=bool(gate.stdout),
         has_bgp_files=bool(bgp.stdout),
     )
