@@ -14,7 +14,7 @@ from .records import Endpoint
 from .routed_config import parse_config
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
 CONFIG_FILE = "/var/lib/overweave/routed/config.json"
 DNS, MOST_NAMED = 53, 3
@@ -62,17 +62,21 @@ class Expectations:
         # A dropped ping would be among the policy's drops, and name servers may be exempt.
         return UNTESTED if denial and port in (0, DNS) else denial
 
-    def by_own_host(self, server: Endpoint, address: str, port: int) -> Denial | None:
-        """Of a host's SYN to a ``port`` of a container that it publishes at an ``address``. docker-proxy
-        calls from the gateway. It serves loopback, and IPv6 before Docker 27."""
+    def by_own_host(
+        self, server: Endpoint, port: int, address: str, proxy: Callable[[], object]
+    ) -> Denial | None:
+        """Of a host's SYN to a ``port`` of a container that it publishes at an ``address``. If docker-proxy
+        runs, the ``proxy`` calls from the gateway. It serves loopback, and IPv6 before Docker 27."""
         by_proxy, by_nat = self.denial(self.host(""), server, port), self.denial(address, server, port)
-        if ip_address(address).is_loopback:
-            return by_proxy and UNTESTED
-        return UNTESTED if ":" in address and by_proxy != by_nat else by_nat
+        is_loopback = ip_address(address).is_loopback
+        if by_proxy == by_nat or not (is_loopback or ":" in address) or not proxy():
+            return by_nat
+        return by_proxy if is_loopback else UNTESTED
 
     def resolves(self, client: Endpoint, servers: Iterable[str]) -> bool:
-        """Whether a container may ask the name servers that it was started with."""
-        return not any(self.denial(client, server, DNS, UDP) for server in servers)
+        """Whether a container may ask these name servers, as far as their addresses tell."""
+        others = (server for server in servers if not ip_address(server).is_loopback)
+        return not any(ip_address(at) in self._range or self.denial(client, at, DNS, UDP) for at in others)
 
     def _named(self, direction: str, own: tuple[str, ...], other: tuple[str, ...]) -> list[int]:
         """A few TCP ports that the rules of one end name, first those for the other end."""

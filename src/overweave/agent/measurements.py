@@ -106,21 +106,17 @@ def arrives(check: str, namespace: str, address: str, ports: Sequence[int], *, l
     return Outcome(SIZE, _too_large(first), passed[0]._replace(full=True))
 
 
-def kept_out(probe: Probe, denial: Denial, *, inside: str = "", resets: bool = True) -> Measurement:
-    """A policy forbids this SYN. If its own host may answer it, only its arrival ``inside`` a namespace is a
-    hole. ``resets``: a reset shows a hole, too, because no firewall on the path would send one."""
+def kept_out(probe: Probe, denial: Denial, *, resets: bool = True) -> Measurement:
+    """A policy forbids this SYN. If it is watched, its arrival is a hole, even if the answer is dropped. Else
+    an answer is; with ``resets`` also a reset, because no firewall on the path would send one."""
     if not denial.numbers:
         return Outcome("")
     (answer,) = yield [probe]
-    is_hole = answer.kind == OPEN or (resets and answer.kind == CLOSED)
-    if is_hole and inside:
-        (answer,) = yield [probe._replace(watch=(inside,))]
-        is_hole = bool(answer.arrived)
-    if not is_hole:
+    if not (answer.arrived if probe.watch else answer.kind == OPEN or (resets and answer.kind == CLOSED)):
         return Outcome(FORBIDDEN, "", probe)
     first, *more = denial.numbers
     rules = f"rule {first} forbids" if not more else f"rule {first} and {len(more)} more forbid"
-    return Outcome(FORBIDDEN, f"a hole: {_at(probe)} answers, which {rules}", probe)
+    return Outcome(FORBIDDEN, f"a hole: it reaches {_at(probe)}, which {rules}", probe)
 
 
 def resolve(source: Endpoint, resolvers: Sequence[str], target: Endpoint, stale: str = "") -> Measurement:

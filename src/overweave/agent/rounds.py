@@ -131,10 +131,8 @@ class Rounds:
         own = container.endpoints[0]
         subject, denial, resolves = subject_of(EGRESS, own), None, True
         if expected and (client := with_policy(container.endpoints, container.outward)):
-            denial, resolves = (
-                partial(expected.outward, client),
-                expected.resolves(client, container.upstream),
-            )
+            denial = partial(expected.outward, client)
+            resolves = expected.resolves(client, (*container.resolvers, *container.upstream))
         for host in self._outside[:1]:
             yield Planned(subject, reach_fleet(own.namespace, self._outside, denial), own.young)
             if denial and (denied := denial(host.address, host.port)):
@@ -143,9 +141,8 @@ class Rounds:
         for target in self._settings.targets:
             if resolves or is_ip(target.host):
                 named = subject._replace(target=str(target), target_id=str(target))
-                yield Planned(
-                    named, reach_target(own.namespace, container.resolvers, target, denial), own.young
-                )
+                measurement = reach_target(own.namespace, container.resolvers, target, denial)
+                yield Planned(named, measurement, own.young)
 
     def _local_ports(
         self, container: Container, own: Listing, expected: Expectations | None
@@ -154,11 +151,12 @@ class Rounds:
         for port in container.published:
             outer = [self._settings.own.address] if port.address == ANY else []
             for address in filter(None, (*outer, LOOPBACK.get(port.address, port.address))):
-                measurement = local_port(address, port, namespace, partial(self._proxies.target, port))
+                proxied = partial(self._proxies.target, port)
+                measurement = local_port(address, port, namespace, proxied)
                 if expected and (server := with_policy(container.endpoints, port.inner_address)):
                     yield from through_proxy(expected, own, server, port, address)
-                    if denied := expected.by_own_host(server, address, port.inner_port):
-                        measurement = kept_out(Probe(HOST, address, port.port), denied, inside=namespace)
+                    if denied := expected.by_own_host(server, port.inner_port, address, proxied):
+                        measurement = kept_out(Probe(HOST, address, port.port, watch=(namespace,)), denied)
                 yield Planned(self._to_port(port, address), measurement, port.young)
 
     def _remote_ports(

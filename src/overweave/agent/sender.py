@@ -85,12 +85,14 @@ def batches(probes: Iterable[Probe]) -> Iterator[list[Probe]]:
         batch, later = [], []
         load: Counter[str] = Counter()
         for probe in waiting:
-            full = len(load) >= MOST_NAMESPACES and probe.namespace not in load
+            new = [path for path in (probe.namespace, *probe.watch) if path not in load]
+            full = len(load) + len(new) > MOST_NAMESPACES
             if full or load[probe.namespace] >= MOST_IN_ONE * SMALL_SYNS:
                 later.append(probe)
             else:
                 batch.append(probe)
-                is_small = probe.port and not (probe.name or probe.full or probe.watch)
+                is_small = probe.port and not (probe.name or probe.full)
+                load.update(dict.fromkeys(new, 0))
                 load[probe.namespace] += 1 if is_small else SMALL_SYNS
         yield batch
         waiting = later

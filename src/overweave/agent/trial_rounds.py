@@ -66,14 +66,16 @@ class TrialRounds:
 def _of_trial(trial: Trial) -> Iterator[Planned]:
     client, server, ports, denial = trial
     subject = aimed(subject_of(FORBIDDEN if denial else ALLOWED, client), server)
-    # A host resets its own SYNs to a container that its agent has not seen.
-    from_own_host = not client.container and client.host == server.host
+    is_local = client.host == server.host
     for address in (server.address, *([server.address6] if client.address6 and server.address6 else [])):
         if denial:
-            inside = server.namespace if from_own_host else ""
-            measurement = kept_out(Probe(client.namespace, address, ports[0]), denial, inside=inside)
+            watch = (server.namespace,) if is_local else ()
+            measurement = kept_out(Probe(client.namespace, address, ports[0], watch=watch), denial)
         else:
-            listens = from_own_host and address == server.address and ports[0] in server.ports
+            # A host resets its own SYNs to a container that its agent has not seen.
+            listens = (
+                is_local and not client.container and address == server.address and ports[0] in server.ports
+            )
             measurement = arrives(ALLOWED, client.namespace, address, ports, listens=listens)
         at = subject._replace(network=client.network, address=address, port=ports[0])
         yield Planned(at, measurement, client.young or server.young)

@@ -1,4 +1,4 @@
-"""Chooses the connections by which a host proves a policy. Pure.
+"""Chooses the connections by which a host proves a policy.
 
 Containers with the same terms have the same rights, and form a *group*. One pair of containers stands for two
 groups, and each further container is probed at one allowed and one forbidden port.
@@ -20,9 +20,8 @@ if TYPE_CHECKING:
 
     Group = Sequence[Endpoint]
 
-MOST_MEMBERS = 1000
-OF_MONITOR = 25, 50
-"""In a monitor's round: pairs of groups of each sort, and further members. The rest follow in turn."""
+OF_CHECK, OF_MONITOR = (1000, 256), (50, 25)
+"""A round's most pairs of a sort that grows with the containers, and of one that grows with their square."""
 
 
 class Trial(NamedTuple):
@@ -65,15 +64,19 @@ def trials(
     others: Iterable[Endpoint],
     turn: int | None,
 ) -> Iterator[Trial]:
-    """``turn`` counts a monitor's rounds. With None, one round does as much as the neighbour table allows."""
+    """``turn`` counts a monitor's rounds, which get to all pairs in turn. It is None for `check`."""
     local, remote = _groups(expected, own), _groups(expected, others)
-    most, most_members = (pair_budget() // 2, MOST_MEMBERS) if turn is None else OF_MONITOR
-    turn = turn or 0
-    # Only a pair on one host takes entries of the neighbour table, so those come last.
-    sorts = (([[host]], local), (local, [[host]]), ([*local, [host]], remote), (local, local))
+    (linear, square), turn = OF_CHECK if turn is None else OF_MONITOR, turn or 0
+    sorts = (
+        ([[host]], local, linear),
+        (local, [[host]], linear),
+        ([*local, [host]], remote, square),
+        # Only these take entries of the neighbour table. They come last, when few members are left to cover.
+        (local, local, min(square, pair_budget() // 2)),
+    )
     covered: set[tuple[str, str, str]] = set()
     members: list[Trial] = []
-    for of_clients, of_servers in sorts:
+    for of_clients, of_servers, most in sorts:
         for index in _window(len(of_clients) * len(of_servers), most, turn):
             # By diagonals, so that a window has as many different groups as it can.
             step, at = divmod(index, len(of_clients))
@@ -86,7 +89,7 @@ def trials(
                 for trial in {one.direction: one for one in first}.values():
                     members += _uncovered(trial, clients, servers, covered)
     members.sort(key=lambda trial: trial.server.host != host.host)
-    for index in _window(len(members), most_members, turn):
+    for index in _window(len(members), linear, turn):
         like = members[index]
         its = between(expected, like.client, like.server)
         yield from [trial for trial in its if trial.direction == like.direction][:1]

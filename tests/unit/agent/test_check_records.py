@@ -117,9 +117,13 @@ def test_batches_keep_their_limits_and_lose_no_probe():
     probes += [
         Probe(namespace, "::1", 1 + p, full=not namespace) for namespace in ("", "small") for p in range(600)
     ]
+    probes += [Probe("small", "::2", 1, watch=(f"watched{n}",)) for n in range(250)]
     made = list(batches(probes))
     assert sorted(probe for batch in made for probe in batch) == sorted(probes)
-    assert max(len({probe.namespace for probe in batch}) for batch in made) == MOST_NAMESPACES
+    assert (
+        max(len({path for p in batch for path in (p.namespace, *p.watch)}) for batch in made)
+        == MOST_NAMESPACES
+    )
     assert max(sum(not probe.namespace for probe in batch) for batch in made) == MOST_IN_ONE
     assert max(sum(probe.namespace == "small" for probe in batch) for batch in made) == 5 * MOST_IN_ONE
 

@@ -17,11 +17,13 @@ ROUNDS, RUNS = f"overweave_round_timestamp_seconds{MONITOR}", f"overweave_check_
 VERDICT, CHECKED = f"overweave_healthy{MONITOR}", f"overweave_healthy{CRON}"
 UP, CLOSED = 'up{job="node",instance="a"}', f"overweave_ports_closed{MONITOR}"
 LOCKED = f'overweave_check_incomplete{CRON[:-1]},reason="locked"}}'
+HOLE = f'overweave_probe_failed{MONITOR[:-1]},check="policy.forbidden"}}'
 HEALTHY = {ROUNDS: "0+60x90", VERDICT: "1x90", RUNS: "0+60x90", CHECKED: "1x90", UP: "1x90", CLOSED: "2x90"}
 """A monitor and cron share a node_exporter. Each series has a sample a minute, in promtool's notation."""
 CASES = {
     "all is well": ({}, {1: "", 80: ""}),
     "a fault": ({VERDICT: "1x9 0x4 1x20"}, {10: "", 11: "Unhealthy", 15: ""}),
+    "a hole in the policy": ({HOLE: "_x10 1x4 stale"}, {9: "", 10: "PolicyHole", 16: ""}),
     "a monitor restarts": ({VERDICT: "1x9 0 1x20"}, {10: "", 11: ""}),
     "a monitor is killed": ({ROUNDS: "0+60x9 540x9 1200+60x9"}, {11: "", 15: "MonitorStale", 21: ""}),
     "a monitor hangs": ({ROUNDS: "0+60x9 540x20", VERDICT: "1x9 0x20"}, {20: "Unhealthy"}),

@@ -48,13 +48,11 @@ def page(result: Verdict, proof: Matrix, at: datetime) -> str:
 
 
 def _reach(reach: Reach) -> dict[str, object]:
-    worst = check_reach.worst_first(reach)
-    groups = [group for group in reach.groups if group in worst]
-    cells = {(cell.source, cell.target): cell for cell in reach.cells}
+    rows = check_reach.table(reach)
     return {
         "title": check_reach.TITLE,
-        "legend": check_reach.legend(check_reach.LEGEND),
-        "groups": [check_reach.title(group) for group in groups],
-        "rows": [[check_reach.words(cells.get((a.name, b.name))) for b in groups] for a in groups],
-        "more": len(reach.groups) - len(groups),
+        "legend": check_reach.legend(words for row in rows.values() for words, _ in row.values()),
+        "groups": [*map(check_reach.title, rows)],
+        "rows": [[*row.values()] for row in rows.values()],
+        "more": len(reach.groups) - len(rows),
     }

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from overweave.agent.records import FORBIDDEN, NAMES, PEERS, POLICY, Endpoint
+from overweave.agent.routed_config import POLICY_TABLE
 from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
 from overweave.core.printable import one_line
@@ -31,11 +32,11 @@ class Space:
 
 @frozen
 class Comparison:
-    """With an ``address``, only lines that name it count. ``same_subnets``: subnets must match, too."""
+    """With a ``word``, only lines that have it count. ``same_subnets``: subnets must match, too."""
 
     own: Space
     others: tuple[Space, ...]
-    address: str = ""
+    word: str = ""
     same_subnets: bool = False
 
 
@@ -94,7 +95,8 @@ def _comparisons(
             )
         # A host forwards the overlay's packets in VXLAN, and treats those of all containers alike.
         alone = kind in (PEERS, NAMES, POLICY) and subject is not None and subject.container
-        yield Comparison(_host(end), _first(map(_host, far)), end.address if alone else "")
+        word = POLICY_TABLE if failure.check == FORBIDDEN else end.address if alone else ""
+        yield Comparison(_host(end), _first(map(_host, far)), word)
 
 
 def _container(end: Endpoint) -> Space:
@@ -117,7 +119,7 @@ def _unlike(compared: Comparison, states: Mapping[Space, Sequence[str]]) -> Iter
     references = [states[space] for space in compared.others if states.get(space)]
     if states.get(compared.own) and references:
         for word, line in network_state.compare(states[compared.own], references, compared.same_subnets):
-            if compared.address in line:
+            if compared.word in line:
                 yield line, f"{word} {compared.own.title}: {one_line(line, 200)}"
 
 

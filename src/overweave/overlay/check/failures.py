@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
+from overweave.agent.measurements import DISCARD
 from overweave.agent.records import EGRESS, FORBIDDEN, NAMES, PEERS, POLICY, PORTS, Result
 from overweave.core.findings import Finding, Outage, Severity
 from overweave.core.frozen import frozen
@@ -87,7 +88,7 @@ def subjects(result: Result) -> Iterator[Subject]:
 def failures(failed: Iterable[Result], passed: Iterable[Result]) -> list[Failure]:
     """A subject without a probe that passed takes its failed ones, the subject with most of them first. So a
     container is not blamed for having probed a broken one."""
-    groups = grouped(((result.check, _job(result)), result) for result in failed)
+    groups = grouped(((result.check, _job(result)), result) for result in sorted(failed, key=_holes_first))
     # A container that reaches only its own host's is still the one to blame.
     far = (r for r in passed if r.kind not in BETWEEN or r.source_host != r.target_host)
     works = {(_job(result), s) for result in far for s in subjects(result)} if groups else set()
@@ -102,7 +103,14 @@ def failures(failed: Iterable[Result], passed: Iterable[Result]) -> list[Failure
                     del left[result]
         by_hosts = grouped((_hosts(result), result) for result in left)
         found += (Failure(check, None, tuple(between)) for between in by_hosts.values())
-    return sorted(found, key=lambda failure: failure.check != FORBIDDEN)
+    return found
+
+
+def _holes_first(result: Result) -> tuple[bool, ...]:
+    """Of these, a report should name those between containers, at a port that is in use."""
+    if result.check != FORBIDDEN:
+        return (True,)
+    return False, result.port == DISCARD, not (result.network and result.source)
 
 
 def _job(result: Result) -> tuple[str, str]:
