@@ -196,7 +196,7 @@ def churn(bed, rounds):
     def come_and_go(host):
         start = f"docker run -d --name t-db --network overweave --ip {databases[host]}"
         client = FLEET[FLEET.index(host) - 1]
-        calls = f"docker exec t-web nc -w 10 {databases[host]} 81 < /dev/null"
+        calls = f"docker exec t-web nc -w 10 {databases[host]} 81 -e true"
         for _ in range(rounds):
             bed.do(host, f"{start} {bed.image} sleep 99; docker rm -f t-db")
             bed.do(host, f"{start} --label role=db {bed.image} httpd -f -p 81")
@@ -205,14 +205,17 @@ def churn(bed, rounds):
 
     with ThreadPoolExecutor(6) as pool:
         calling = inside("t-stranger") + python(STRANGER, *databases.values())
-        strangers = [pool.submit(bed.do, host, calling) for host in FLEET]
+        strangers = [
+            pool.submit(bed.lab.host(host).run, ("sh", "-c", calling), timeout=1500) for host in FLEET
+        ]
         try:
             list(pool.map(come_and_go, FLEET))
         finally:
             for host in FLEET:
                 bed.do(host, "touch /run/enough")
     return [
-        sum(map(int, column)) for column in zip(*(one.result().split() for one in strangers), strict=True)
+        sum(map(int, column))
+        for column in zip(*(one.result().stdout.split() for one in strangers), strict=True)
     ]
 
 
@@ -221,7 +224,7 @@ def test_no_stranger_gets_through_while_databases_come_and_go(fleet):
     deploy(fleet, WEB_TO_DB)
     attempts = 0
     while attempts < 50_000:
-        more, passed = churn(fleet, 10)
+        more, passed = churn(fleet, 5)
         print(f"{passed} of {more} attempts got through")
         assert passed == 0
         attempts += more
@@ -237,7 +240,7 @@ def test_without_the_gate_strangers_get_through(fleet):
         fleet.do(host, f"{remove}; systemctl restart {AGENT}; nft flush table bridge overweave_policy")
         restore = f"mv {FOLDER}/agent.py.whole {FOLDER}/agent.py; systemctl restart {AGENT}"
         fleet.undo.append(lambda host=host, restore=restore: fleet.do(host, restore))
-    attempts, passed = churn(fleet, 5)
+    attempts, passed = churn(fleet, 3)
     print(f"{passed} of {attempts} attempts got through")
     assert passed > 0
 
