@@ -23,6 +23,17 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 FLEET = ("host1", "host2")
 TWO = ("-H", ",".join(FLEET))
 POLICY = "/var/lib/overweave/routed/policy.json"
+# A busy machine must not outlast what a container's namespace remembers.
+REMEMBER = "sysctl -q " + " ".join(
+    f"net.netfilter.nf_conntrack_{timeout}=900"
+    for timeout in (
+        "udp_timeout",
+        "udp_timeout_stream",
+        "icmp_timeout",
+        "tcp_timeout_time_wait",
+        "tcp_timeout_close",
+    )
+)
 # Keeps each connection to port 83 open.
 KEEPER = """\
 import socket
@@ -87,6 +98,7 @@ def overlay(deployed):
 def run(bed, host, name, options=""):
     """A container that answers at ports 81 and 82, and keeps connections at 83. Returns its address."""
     swarms.run(bed, host, name, f"--network overweave {options}")
+    bed.do(host, inside(name) + REMEMBER)
     bed.do(host, f"systemd-run --quiet --collect --unit t-keeper-{name} {inside(name)}{python(KEEPER)}")
     serve(bed, host, name)
     bed.do(host, f"until {inside(name)}ss -Hltn | grep -q :83; do sleep 0.02; done")
@@ -113,12 +125,9 @@ def ends(flow):
 
 
 def counts(flows):
-    """Connections and open ones, of both families together."""
-    found = {}
-    for flow in flows:
-        before = found.get(ends(flow), (0, 0))
-        found[ends(flow)] = before[0] + flow["connections"], before[1] + flow["open"]
-    return found
+    """Connections and open ones. Only of IPv4: a host still knows the IPv6 of earlier tests' containers."""
+    of_ipv4 = (flow for flow in flows if ":" not in flow["server"]["address"])
+    return {ends(flow): (flow["connections"], flow["open"]) for flow in of_ipv4}
 
 
 def cuts(ran):
@@ -224,9 +233,10 @@ def test_with_the_suggested_policy_what_talked_still_talks_and_the_rest_does_not
         ("host1", ""): [(at["t-db"], "tcp", 81)],
         ("host3", ""): [(host1, "tcp", 8181)],
     }
-    for where, targets in talked.items():
-        talk(fleet, *where, *targets)
     routed.look_up(fleet, "host1", "example.org", "t-db", container="t-web")
+    # Last come IPv6 and docker-proxy, which only the host remembers.
+    for where, targets in sorted(talked.items(), key=lambda item: item[0][0] == "host2"):
+        talk(fleet, *where, *targets)
 
     suggested = fleet.fab("flows", "--suggest", "--seconds", "0.1", *TWO).ok().out
     assert "It was watched for 0.1 s" in suggested
@@ -294,12 +304,9 @@ def test_many_outside_clients_become_one_flow_unless_a_policy_tells_them_apart(f
 @pytest.mark.long
 def test_datagrams_without_an_answer_count_if_they_arrive_and_a_host_has_a_limit(fleet):
     logs = run(fleet, "host2", "t-logs")
-    swarms.run(fleet, "host1", "t-app")
+    run(fleet, "host1", "t-app")
     gateway = address(fleet, "host1", "t-app", "Gateway")
     talk(fleet, "host1", "t-app", (logs, "tcp", 81))
-    # A busy machine must not outlast what tracking remembers.
-    for host, name in (("host1", "t-app"), ("host2", "t-logs")):
-        fleet.do(host, inside(name) + "sysctl -w net.netfilter.nf_conntrack_udp_timeout=600")
     for target in (logs, gateway, f"{logs.rpartition('.')[0]}.99"):
         fleet.do("host1", inside("t-app") + python(SENDER, target, 514, 514))
     assert counts(report(fleet, *TWO)["flows"]) == {

@@ -218,11 +218,8 @@ class Host:
             if len(group) <= MOST_STRANGERS:
                 yield from its
             else:
-                connections, still_open = (
-                    sum(flow.connections for flow in its),
-                    sum(flow.open for flow in its),
-                )
-                yield min(group)[2]._replace(connections=connections, open=still_open, last=max(group)[1])
+                total, still_open = sum(flow.connections for flow in its), sum(flow.open for flow in its)
+                yield min(group)[2]._replace(connections=total, open=still_open, last=max(group)[1])
 
 
 def _of_swarm(engine: Engine, network: str) -> Iterator[Owner]:
