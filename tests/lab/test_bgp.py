@@ -191,6 +191,7 @@ def test_the_life_of_bgp_on_three_engines(tmp_path):
             assert bed.do(name, f"find /var/lib/overweave/bgp /run/{UNIT} -name '*.conf*' -perm /077") == ""
             swarms.run(bed, name, "app-on-docker0", "")
             assert not routed.pings(bed, name, app, "app-on-docker0")
+            bed.do(name, "docker rm -f app-on-docker0")
             assert routed.pings(bed, name, site.at, "app")
             assert bed.do(name, inside("app") + python(CALLS_BGP, site.at)) == "False\n"
         # Containers still reach other hosts, which are in an admitted network.
@@ -225,7 +226,7 @@ def test_the_life_of_bgp_on_three_engines(tmp_path):
         site.reaches("elsewhere", apps["host1"], wanted=True)
         site.reaches("office", apps["host1"], wanted=False)
 
-        bed.do("host3", "systemctl stop 't-*'; docker rm -f app app-on-docker0")
+        bed.do("host3", "systemctl stop 't-*'; docker rm -f app")
         bed.fab("remove-host", "host3", "--yes").ok()
         learns(bed, router, site.routes("host1", "host2"))
         assert site.deploy(*two).ok().out == NOTHING_TO_DO
