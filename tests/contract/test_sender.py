@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from tests.contract.spaces import ONE, THREE, TWO
+from tests.contract.spaces import ONE, THREE, TWO, must
 from tests.contract.test_proof_agent import running
 from tests.oldest_python import PYTHON
 
@@ -35,7 +35,8 @@ print("up", flush=True)
 kept[0].accept()
 """
 NAMES = "".join(
-    f"from agent.{module} import *\n" for module in ("listeners", "namespaces", "records", "measurements")
+    f"from agent.{module} import *\n"
+    for module in ("listeners", "namespaces", "records", "measurements", "policy")
 )
 
 
@@ -43,7 +44,7 @@ def evaluate(space, expression):
     """In a namespace, with the agent's names."""
     modules = bundle("check").rpartition("sys.exit(")[0]
     program = f"{modules}{NAMES}print(encode({expression}))"
-    return json.loads(space.do(str(PYTHON), "-I", "-S", "-c", program))
+    return json.loads(must("ip", "netns", "exec", space.name, str(PYTHON), "-I", "-S", "-", text=program))
 
 
 def reach(spaces, ports):
@@ -92,6 +93,20 @@ def test_a_routing_rule_for_one_port_stops_its_probes_as_it_stops_connections(sp
     spaces[ONE].do("ip", "rule", "add", "ipproto", "tcp", "dport", "80", "prohibit")
     assert reach(spaces, (80,))[1] == f"can't send to {spaces[TWO].address}:80 (permission denied)"
     assert reach(spaces, ())[1] == ""
+
+
+def test_a_forbidden_syn_is_a_hole_where_it_arrives_even_without_an_answer(spaces):
+    one, two = (f"/run/netns/{name}" for name in (ONE, TWO))
+
+    def problems():
+        probes = (f"Probe('{one}', '{spaces[TWO].address}', 80, watch=('{path}',))" for path in (two, one))
+        measurements = ", ".join(f"kept_out({probe}, Denial('to', (3,)))" for probe in probes)
+        return [problem for _, problem, *_ in evaluate(spaces[THREE], f"run([{measurements}])")]
+
+    spaces[TWO].do("iptables", "-A", "OUTPUT", "-p", "tcp", "-j", "DROP")
+    assert problems() == [f"a hole: it reaches {spaces[TWO].address}:80, which rule 3 forbids", ""]
+    spaces[TWO].do("iptables", "-A", "INPUT", "-p", "tcp", "-j", "DROP")
+    assert problems() == ["", ""]
 
 
 def test_more_probes_than_a_batch_takes_are_all_answered(spaces):

@@ -143,7 +143,7 @@ class _Batch:
         self._loop.run()
         for path, sock in self._watchers:
             for number, port in arrivals(sock, self._run).items():
-                if number < len(self._numbered):
+                if number < len(self._numbered) and path in self._numbered[number].watch:
                     self._answers[self._numbered[number]].arrived[path] = port
 
     def _keep(self, sock: socket.socket) -> socket.socket:

@@ -34,7 +34,7 @@ PORT_SETTING = re.compile(r"\b(?:state \w+|\w+ (?:on|off))\b")
 OF_INTERFACE = re.compile(r"(?<=^sysctl ipv4/conf/)[^/]+")
 OF_CONTAINERS = re.compile(
     r"table \w+ overweave_policy (?!chain )|table \w+ overweave_policy chain (\w+_ip6?_\d+ |.*"
-    r"(vmap|veth|reject with|tcp flags|dport \d+ ct direction))"
+    r"(vmap|veth|update @|reject with|tcp flags|dport \d+ ct direction))"
 )
 """The lines of a policy's tables that depend on a host's containers, and its record of drops."""
 OF_IPTABLES = re.compile(r"table ip6? (filter|nat|raw|mangle|security) ")
