@@ -369,7 +369,7 @@ def test_the_three_tiers_of_the_manual(fleet):
 
     def calls(host, client, server):
         url = f"http://{server}:{ports.get(server, 81)}"
-        return reaches(host, "docker", "exec", f"shop-{client}-1", "wget", "-T", "2", "-O-", url)
+        return reaches(host, "docker", "exec", f"shop-{client}-1", "timeout", "3", "wget", "-O-", url)
 
     wait_for(lambda: calls("host3", "web", "api") and calls("host2", "api", "db"), 30, "the tiers")
     assert reaches("host4", "curl", "-m", "5", fleet.hosts[2].address)
