@@ -52,7 +52,8 @@ while True:
     sock.sendto(head + question[12:end] + record * known, client)
 """
 KERNEL = """\
-ip -br address | awk '{ print $1, $3 }' | sed 's/@[^ ]*//' | sort; ip route; ip -6 route | grep -v fe80; ip xfrm policy
+ip -br address | awk '{ print $1, $3 }' | sed 's/@[^ ]*//' | sort
+ip route; ip -6 route | grep -v fe80; ip xfrm policy
 nft list tables | grep overweave; (iptables -S; ip6tables -S) | grep overweave; ls -d /run/overweave-*; true
 """
 A, PTR, AAAA = 1, 12, 28
