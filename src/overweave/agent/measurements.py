@@ -113,8 +113,7 @@ def kept_out(probe: Probe, denial: Denial, *, resets: bool = True) -> Measuremen
         return Outcome("")
     (answer,) = yield [probe]
     # It is also noticed where other probes of its batch are watched, as on the host by docker-proxy.
-    arrived = not answer.arrived.keys().isdisjoint(probe.watch)
-    if not (arrived if probe.watch else answer.kind == OPEN or (resets and answer.kind == CLOSED)):
+    if not (answer.arrived if probe.watch else answer.kind == OPEN or (resets and answer.kind == CLOSED)):
         return Outcome(FORBIDDEN, "", probe)
     first, *more = denial.numbers
     rules = f"rule {first} forbids" if not more else f"rule {first} and {len(more)} more forbid"
