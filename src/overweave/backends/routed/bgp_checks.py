@@ -16,6 +16,7 @@ from overweave.overlay.doctor.fault import Fault
 from overweave.remote.facts.bgp import NAME, UNIT, BgpFacts, down
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
+from overweave.remote.firewall.remedy import FORWARD_TO_DOCKER
 from overweave.remote.steps import some
 from overweave.remote.steps.bgp import SESSION_HINT
 
@@ -26,11 +27,6 @@ from .deploy import RoutedPlanner
 RECONNECT_SECONDS = 7.0
 """BIRD calls a silent router every five seconds."""
 CUT_OFF = "its containers and the admitted networks don't reach each other"
-_POLICY = "firewall-cmd --permanent --policy docker-forwarding"
-LET_FORWARD = (
-    f"`firewall-cmd --permanent --new-policy docker-forwarding && {_POLICY} --set-target ACCEPT && "
-    f"{_POLICY} --add-ingress-zone ANY && {_POLICY} --add-egress-zone docker && firewall-cmd --reload`"
-)
 
 
 def findings(facts: FleetFacts) -> Iterator[Finding]:
@@ -90,7 +86,7 @@ def _firewalld(host: HostFacts) -> Iterator[Finding]:
             "bgp.firewalld",
             "its firewalld lacks the policy docker-forwarding, which Docker 27 and later add",
             matters="it rejects what the admitted networks send to containers",
-            fix=LET_FORWARD,
+            fix=FORWARD_TO_DOCKER,
             host=host.name,
         )
 

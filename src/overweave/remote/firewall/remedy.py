@@ -33,6 +33,12 @@ STRANGERS = {"ip": ip_address("198.51.100.1"), "ip6": ip_address("2001:db8:ffff:
 """Addresses on the Internet that no host has."""
 UNTIL_REBOOT = "  # a reboot undoes this: no enabled service restores that chain from a file"
 KEEP_RUNNING_RULES = "firewall-cmd --runtime-to-permanent"
+_POLICY = "firewall-cmd --permanent --policy docker-forwarding"
+FORWARD_TO_DOCKER = (
+    f"`firewall-cmd --permanent --new-policy docker-forwarding && {_POLICY} --set-target ACCEPT && "
+    f"{_POLICY} --add-ingress-zone ANY && {_POLICY} --add-egress-zone docker && firewall-cmd --reload`"
+)
+"""The policy that Docker 27 and later add to firewalld."""
 BY_HAND = ("see ", "remove ")
 """How the remedies begin that are no commands."""
 

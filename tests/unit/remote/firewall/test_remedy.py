@@ -246,7 +246,7 @@ def test_ports_are_closed_with_the_firewall_that_the_host_has(name, command):
 def test_no_other_module_writes_a_firewall_command():
     changes = re.compile(
         r"ip6?tables\S*( -t \S+)? -[IADP] |\bnft (insert|add|delete) |ufw (route |allow|deny|insert)"
-        r"|firewall-cmd|-j ACCEPT`"
+        r"|firewall-cmd(?! --version)|-j ACCEPT`"
     )
     package = Path(overweave.__file__).parent
     # The lab's routers have rules of their own.
