@@ -64,6 +64,17 @@ sock.setsockopt(socket.IPPROTO_IP, socket.IP_TRANSPARENT, 1)
 sock.bind((source, 0))
 sock.sendto(b"!", to)
 """
+# The same datagram in a broadcast frame with so many tags of VLAN 0, which kernels take for none.
+TAGGED = """\
+import socket, struct, sys
+tags, *ends = sys.argv[1:]
+header = struct.pack("!HHIBBxx4s4s", 0x4500, 29, 0, 64, 17, *map(socket.inet_aton, ends))
+header = header[:10] + struct.pack("!H", 0xFFFF - sum(struct.unpack("!10H", header)) % 0xFFFF) + header[12:]
+sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
+sock.bind(("eth0", 0))
+ethernet = bytes([255] * 6) + sock.getsockname()[4] + bytes([129, 0, 0, 0]) * int(tags) + bytes([8, 0])
+sock.send(ethernet + header + struct.pack("!HHHxx", 9999, 81, 9) + b"!")
+"""
 
 
 @pytest.fixture(scope="module")
@@ -257,8 +268,8 @@ def test_there_is_no_way_around_the_rules_on_one_host(fleet, host):
         fleet.do(host, inside("t-db") + "ip -6 -br address show eth0 scope link").split()[2].partition("/")[0]
     )
 
-    def arrives(sender, source, target):
-        command = inside(sender) + python(DATAGRAM, source, target)
+    def arrives(sender, *words, program=DATAGRAM):
+        command = inside(sender) + python(program, *words)
         return fleet.do(host, f"{inside('t-db')}{python(LISTENER)} {command}") == "True\n"
 
     wait_for(lambda: arrives("t-web", "", db), 30, "the web's datagram")
@@ -267,6 +278,11 @@ def test_there_is_no_way_around_the_rules_on_one_host(fleet, host):
         assert not arrives("t-stranger", "", target), target
     for forged in (web, address(fleet, host, "t-db", "Gateway")):
         assert not arrives("t-stranger", forged, db), forged
+    assert arrives("t-web", 0, web, db, program=TAGGED)
+    for tags, target in itertools.product((1, 2), (db, "255.255.255.255")):
+        assert not arrives("t-stranger", tags, address(fleet, host, "t-stranger"), target, program=TAGGED), (
+            tags
+        )
 
     serve(fleet, host, "t-db")
     assert wrong(fleet, host, "", [("127.0.0.1", "tcp", 8181, True), (db, "tcp", 81, True)]) == []

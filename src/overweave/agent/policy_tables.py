@@ -105,30 +105,53 @@ class _Family:
         if all(rule.direction == INGRESS for rule in self._policy.rules):
             yield f"{self._server} != {self.whole} {local} goto exempt"
 
+    def shortcut(self) -> str:
+        """Most packets are of established connections to containers, and no exemption is about those."""
+        server = f"{self._server} {self.whole} {self._server} != {self._gateway}"
+        return f"ct state established {server} goto ends_{self.ip}"
+
     def verdicts(self) -> Iterator[str]:
         config = self._policy.config
-        if unheard := [
-            config.slices(p.number)[self._at] for p in config.peers if p.number not in self._containers
-        ]:
+        unheard: list[Any] = [
+            config.slices(peer.number)[self._at]
+            for peer in config.peers
+            if peer.number not in self._containers
+        ]
+        if unheard:
             # That host may still give this address the rights of its last owner.
             sender = f"{self._client} {self.own} {self._client} != {self._gateway}"
-            yield f"ct state new {sender} {self._server} {_set(collapse_addresses(unheard))} drop"  # type: ignore[type-var]
-        for direction, end in ((EGRESS, self._client), (INGRESS, self._server)):
-            names: dict[tuple[int, ...], str] = {}
-            jumps = {}
-            for terms, addresses in self._alike.items():
-                if numbers := self._policy.selecting(direction, terms):
-                    if numbers not in names:
-                        names[numbers] = name = f"{direction}_{self.ip}_{len(names)}"
-                        allowed = self._allowed(direction, self._policy.allowing(direction, terms) or ())
-                        self.chains.append(chain(name, [*allowed, "goto denied"]))
-                    jumps.update(dict.fromkeys(addresses, names[numbers]))
-            if jumps and direction == INGRESS:
-                # Of a connection that is older than its tracking, whoever sends first counts as the client.
-                ports = f"tcp sport < {FIRST_CLIENT_PORT} tcp dport >= {FIRST_CLIENT_PORT}"
-                yield f"ct state new tcp flags & syn == 0 {ports} {self.ip} saddr {_set(jumps)} drop"
-            if jumps:
-                yield f"{end} vmap {_set(f'{address} : jump {name}' for address, name in jumps.items())}"
+            yield f"ct state new {sender} {self._server} {_set(collapse_addresses(unheard))} drop"
+        jumps = {self._client: self._jumps(EGRESS), self._server: self._jumps(INGRESS)}
+        if servers := jumps[self._server]:
+            # Of a connection that is older than its tracking, whoever sends first counts as the client.
+            ports = f"tcp sport < {FIRST_CLIENT_PORT} tcp dport >= {FIRST_CLIENT_PORT}"
+            yield f"ct state new tcp flags & syn == 0 {ports} {self.ip} saddr {_set(servers)} drop"
+        maps = (
+            f"{end} vmap {_set(f'{address} : jump {name}' for address, name in its.items())}"
+            for end, its in jumps.items()
+            if its
+        )
+        ends = [
+            *self.boundary(),
+            f"meta mark & {UNKNOWN:#x} != 0 drop",
+            *maps,
+            f"{self.to_slice} {_mark(JUDGED)}",
+        ]
+        self.chains.append(chain(f"ends_{self.ip}", ends))
+        yield f"meta nfproto ipv{6 if self._at else 4} goto ends_{self.ip}"
+
+    def _jumps(self, direction: str) -> dict[str, str]:
+        """Make the chains of the selected containers, and return the name of each one's."""
+        names: dict[tuple[int, ...], str] = {}
+        jumps: dict[str, str] = {}
+        for terms, addresses in self._alike.items():
+            if numbers := self._policy.selecting(direction, terms):
+                if numbers not in names:
+                    names[numbers] = name = f"{direction}_{self.ip}_{len(names)}"
+                    allowed = self._allowed(direction, self._policy.allowing(direction, terms) or ())
+                    self.chains.append(chain(name, [*allowed, "goto denied"]))
+                jumps.update(dict.fromkeys(addresses, names[numbers]))
+        return jumps
 
     def _allowed(self, direction: str, allows: Iterable[Allow]) -> Iterator[str]:
         """Containers come first: theirs are the fast connections."""
@@ -203,15 +226,14 @@ def tables(
     """One transaction. ``containers`` are by slice, of this host and of those that it hears."""
     families = [_Family(policy, at, containers) for at in range(len(policy.config.ranges))]
     judge = [
+        *(family.shortcut() for family in families),
         f"icmpv6 type {{ {NEIGHBOURS} }} goto exempt",
         "meta nfproto ipv6 drop" * (len(families) == 1),
         *(rule for family in families for rule in family.boundary()),
         "ct state related meta l4proto { 1, 58 } goto exempt",
         "ct state invalid,untracked drop",
         *(rule for family in families for rule in family.exemptions(resolvers)),
-        f"meta mark & {UNKNOWN:#x} != 0 drop",
         *(rule for family in families for rule in family.verdicts()),
-        *(f"{family.to_slice} {_mark(JUDGED)}" for family in families),
     ]
     proxies = dict.fromkeys(rule for family in families for rule in family.proxies())
     sets, denied = _denied()
@@ -238,16 +260,14 @@ def tables(
 def _gate(families: Sequence[_Family]) -> list[str]:
     """It sees all bridges of the host, and knows ours by the addresses."""
     both, ports = JUDGED | UNKNOWN, _set(f'"{port}"' for port in families[0].bound.values())
-    # The judge does not see what is inside a VLAN tag, and a container's kernel takes VLAN 0 for none.
-    entering, leaving = (
-        [f"{interface} {ports} ether type != {{ ip, ip6, arp }} drop" * bool(families[0].bound)]
-        for interface in ("iifname", "oifname")
-    )
-    leaving += [f"meta mark & {both:#x} == {both:#x} accept"]
-    for family in families:
-        entering += [family.gate("saddr", "iifname"), f"{family.ip} saddr {family.own} {_mark(UNKNOWN)}"]
-        leaving += [family.gate("daddr", "oifname", f"meta mark & {JUDGED:#x} != 0")]
-        leaving += [f"{family.to_slice} drop"]
+    entering = [family.gate("saddr", "iifname") for family in families]
+    entering += [f"{family.ip} saddr {family.own} {_mark(UNKNOWN)}" for family in families]
+    leaving = [family.gate("daddr", "oifname", f"meta mark & {JUDGED:#x} != 0") for family in families]
+    leaving += [f"meta mark & {both:#x} == {both:#x} accept", *(f"{one.to_slice} drop" for one in families)]
+    if families[0].bound:
+        # The judge does not see what is inside a VLAN tag, and a container's kernel takes VLAN 0 for none.
+        for rules, interface in ((entering, "iifname"), (leaving, "oifname")):
+            rules.append(f"{interface} {ports} ether type != {{ ip, ip6, arp }} drop")
     return [
         chain("entering", entering, "filter hook prerouting priority -200"),
         chain("leaving", leaving, "filter hook postrouting priority 0"),
