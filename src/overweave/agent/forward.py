@@ -9,7 +9,7 @@ import socket
 import threading
 import time
 
-from .multiplex import GONE, OPEN, OPENED, PING, RESET, Channel, Link
+from .multiplex import GONE, OPEN, OPENED, PING, RESET, Channel, Link, reset_at_close
 from .protocol import report
 from .sockets import family_of
 
@@ -72,6 +72,8 @@ class Relay:
             channel.send(RESET, str(e.strerror or e).encode())
             channel.forget()
         else:
+            # From here on, a server must not take the end of this process for that of its client.
+            reset_at_close(sock, True)
             channel.send(OPENED)
             channel.carry(sock)
 

@@ -69,7 +69,7 @@ class Channel:
         whole = False
         try:
             # Also if this process is killed.
-            _reset_at_close(sock, True)
+            reset_at_close(sock, True)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             sender.start()
             whole = self._deliver(sock)
@@ -85,7 +85,7 @@ class Channel:
             sock.shutdown(socket.SHUT_RD)
         if sender.is_alive():
             sender.join()
-        _reset_at_close(sock, not whole)
+        reset_at_close(sock, not whole)
         sock.close()
         self.forget()
 
@@ -186,10 +186,10 @@ class Link:
 
 def reset(sock: socket.socket) -> None:
     """Close so that the peer gets an error, and can't take half a transfer for a whole one."""
-    _reset_at_close(sock, True)
+    reset_at_close(sock, True)
     sock.close()
 
 
-def _reset_at_close(sock: socket.socket, on: bool) -> None:
+def reset_at_close(sock: socket.socket, on: bool) -> None:
     with contextlib.suppress(OSError):
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", on, 0))
