@@ -9,8 +9,8 @@ from collections import Counter
 from typing import TYPE_CHECKING, NamedTuple
 
 from .conntrack import ASSURED, SEEN_REPLY, address_text, connections
-from .listeners import NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, TCP_LISTEN
-from .netlink import DUMP, NETFILTER, NFTABLES, ask, attribute, attributes, open_socket
+from .listeners import NETLINK_SOCK_DIAG, TCP_LISTEN, dump_sockets
+from .netlink import DUMP, NETFILTER, NFTABLES, ask, attributes, open_socket, set_named
 from .policy_tables import FIRST_CLIENT_PORT
 from .routed_config import POLICY_TABLE
 
@@ -21,7 +21,7 @@ TCP, UDP = socket.IPPROTO_TCP, socket.IPPROTO_UDP
 TRACKED_OPEN = 3
 SOCKET_OPEN, SOCKET_CLOSING = 1, (4, 5, 6, 8, 9, 11)
 """States of TCP: connection tracking has other numbers than sockets."""
-INET, GET_ELEMENTS = 1, 13
+GET_ELEMENTS = 13
 
 
 class Alike(NamedTuple):
@@ -62,10 +62,7 @@ def ipv6_sockets() -> dict[Alike, int]:
     """Docker has a container's kernel track only IPv4. Raises `OSError`."""
     counts: Counter[Alike] = Counter()
     for protocol in (TCP, UDP):
-        sockets = []
-        # The kernel may lack the module for a protocol.
-        with contextlib.suppress(FileNotFoundError):
-            sockets = list(_sockets(protocol))
+        sockets = list(_sockets(protocol))
         listening = {own[1] for state, own, _ in sockets if state == TCP_LISTEN}
         for state, own, peer in sockets:
             if state != TCP_LISTEN and peer[1]:
@@ -77,10 +74,9 @@ def ipv6_sockets() -> dict[Alike, int]:
 
 def _sockets(protocol: int) -> Iterator[tuple[int, tuple[str, int], tuple[str, int]]]:
     """The state, the own end and the peer of each, from its inet_diag_msg."""
-    states = sum(1 << state for state in (SOCKET_OPEN, *SOCKET_CLOSING, TCP_LISTEN))
-    request = struct.pack("=BB2xI48x", socket.AF_INET6, protocol, states)
+    states = (SOCKET_OPEN, *SOCKET_CLOSING, TCP_LISTEN)
     with open_socket(NETLINK_SOCK_DIAG) as sock:
-        for message in ask(sock, SOCK_DIAG_BY_FAMILY, request, DUMP):
+        for message in dump_sockets(sock, socket.AF_INET6, protocol, states):
             state, own_port, peer_port, own, peer = struct.unpack_from("!xB2xHH16s16s", message)
             yield state, (address_text(own), own_port), (address_text(peer), peer_port)
 
@@ -98,9 +94,8 @@ def dropped() -> Iterator[tuple[str, str, int, int]]:
 
 def _keys(name: str) -> Iterator[bytes]:
     """As in linux/netfilter/nf_tables.h: a list of elements, each with its key's value."""
-    names = attribute(1, f"{POLICY_TABLE}\0".encode()) + attribute(2, f"{name}\0".encode())
     with open_socket(NETFILTER) as sock:
-        for message in ask(sock, NFTABLES << 8 | GET_ELEMENTS, struct.pack("B3x", INET) + names, DUMP):
+        for message in ask(sock, NFTABLES << 8 | GET_ELEMENTS, set_named(POLICY_TABLE, name), DUMP):
             elements = attributes(message[4:]).get(3, b"")
             while elements:
                 size = max(struct.unpack_from("=H", elements)[0], 4)

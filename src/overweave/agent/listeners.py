@@ -3,26 +3,31 @@ milliseconds for each namespace, because the kernel walks the connections of all
 
 from __future__ import annotations
 
+import contextlib
 import socket
 import struct
 
+from .netlink import DUMP, ask, open_socket
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
-NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, REQUEST_AND_DUMP = 4, 20, 0x301
+NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY = 4, 20
 TCP_LISTEN, SKV6ONLY = 10, 11
-HEADER, MESSAGE = 16, 72
+MESSAGE = 72
 ANY = "0.0.0.0"  # noqa: S104
 MAPPED = bytes(10) + b"\xff\xff"
 
 
 def listeners() -> list[tuple[str, int]]:
     """The IPv4 addresses and ports in this namespace that would answer a SYN. Raises `OSError`."""
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_SOCK_DIAG) as sock:
+    found: list[tuple[str, int] | None] = []
+    with open_socket(NETLINK_SOCK_DIAG) as sock:
         sock.settimeout(1)
-        found = (listener(m) for family in (socket.AF_INET, socket.AF_INET6) for m in _dump(sock, family))
-        return [one for one in found if one]
+        for family in (socket.AF_INET, socket.AF_INET6):
+            found += map(listener, dump_sockets(sock, family, socket.IPPROTO_TCP, [TCP_LISTEN]))
+    return [one for one in found if one]
 
 
 def listener(message: bytes) -> tuple[str, int] | None:
@@ -39,15 +44,9 @@ def listener(message: bytes) -> tuple[str, int] | None:
     return None if any(address) or struct.pack("HHB", 5, SKV6ONLY, 1) in message[MESSAGE:] else (ANY, port)
 
 
-def _dump(sock: socket.socket, family: int) -> Iterator[bytes]:
-    request = struct.pack("=BB2xI48x", family, socket.IPPROTO_TCP, 1 << TCP_LISTEN)
-    sock.send(struct.pack("=IHH8x", HEADER + len(request), SOCK_DIAG_BY_FAMILY, REQUEST_AND_DUMP) + request)
-    while True:
-        data = sock.recv(1 << 15)
-        while data:
-            size, kind = struct.unpack_from("=IH", data)
-            # The end of the dump, or an error: a kernel may lack IPv6, or the module tcp_diag.
-            if kind != SOCK_DIAG_BY_FAMILY:
-                return
-            yield data[HEADER:size]
-            data = data[size + -size % 4 :]
+def dump_sockets(sock: socket.socket, family: int, protocol: int, states: Iterable[int]) -> Iterator[bytes]:
+    """The inet_diag_msg of each. Raises `OSError`."""
+    request = struct.pack("=BB2xI48x", family, protocol, sum(1 << state for state in states))
+    # A kernel may lack IPv6, or the module for the protocol.
+    with contextlib.suppress(FileNotFoundError):
+        yield from ask(sock, SOCK_DIAG_BY_FAMILY, request, DUMP)

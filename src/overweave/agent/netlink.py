@@ -15,7 +15,7 @@ NETFILTER, NFTABLES, NFTABLES_GROUP = 12, 10, 1 << 6
 REQUEST, ACK, DUMP = 1, 4, 0x300
 ERROR, DONE, BEGIN, END = 2, 3, 16, 17
 HEADER = struct.Struct("=IHH8x")
-NESTED = 0x8000
+NESTED, INET = 0x8000, 1
 
 
 def open_socket(protocol: int, groups: int = 0) -> socket.socket:
@@ -51,6 +51,12 @@ def ask(sock: socket.socket, kind: int, body: bytes, flags: int = ACK) -> Iterat
     """The messages of the answer. Read them all before the next question. Raises `OSError`."""
     sock.send(_message(kind, body, flags))
     return _answer(sock)
+
+
+def set_named(table: str, name: str) -> bytes:
+    """How a message about the elements of a set of nftables begins."""
+    names = attribute(1, f"{table}\0".encode()) + attribute(2, f"{name}\0".encode())
+    return struct.pack("B3x", INET) + names
 
 
 def change_nftables(kind: int, body: bytes) -> None:

@@ -9,11 +9,10 @@ not matter. A name that is made up of parts of others is diverted, too, and gets
 
 from __future__ import annotations
 
-import struct
 from typing import TYPE_CHECKING
 
 from .commands import run
-from .netlink import NESTED, attribute, change_nftables
+from .netlink import NESTED, attribute, change_nftables, set_named
 from .routed_config import BRIDGE, DNS_PORT, MARK, NAMES_TABLE, Config
 from .routed_guard import chain, replacing
 from .routed_names import AAAA, LONGEST_NAME, PTR, A
@@ -27,7 +26,7 @@ ZONE = 53
 """With a plain mark, a question that reuses a source port would inherit the NAT of an earlier one."""
 TCP_SECONDS = 3
 """A SYN has no name. So all TCP questions of a client are diverted for so long after a truncated answer."""
-INET, NEW_ELEMENTS, DELETE_ELEMENTS, AT_ONCE = 1, 12, 14, 1000
+NEW_ELEMENTS, DELETE_ELEMENTS, AT_ONCE = 12, 14, 1000
 
 
 def parts_of(names: Iterable[bytes]) -> set[bytes]:
@@ -106,5 +105,4 @@ def update(installed: set[bytes], parts: set[bytes]) -> None:
 def _elements(name: str, keys: Iterable[bytes]) -> bytes:
     """As in linux/netfilter/nf_tables.h: table, set, and a list of elements, each with its key's value."""
     listed = b"".join(attribute(1 | NESTED, attribute(1 | NESTED, attribute(1, key))) for key in keys)
-    names = attribute(1, f"{NAMES_TABLE}\0".encode()) + attribute(2, f"{name}\0".encode())
-    return struct.pack("B3x", INET) + names + attribute(3 | NESTED, listed)
+    return set_named(NAMES_TABLE, name) + attribute(3 | NESTED, listed)
