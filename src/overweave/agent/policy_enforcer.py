@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import select
 import socket
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, NamedTuple
@@ -19,6 +18,7 @@ from .records import is_ip
 from .routed_config import BRIDGE, DNS_PORT, POLICY_TABLE
 from .routed_guard import removing_policy
 from .routed_path import RUN_FOLDER, save, saved
+from .service import Waker
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -70,23 +70,20 @@ class Enforcer:
         self.in_force: str | None = None
         self._view, self._done = view, done
         self._loaded, self._is_intact, self._bridge = saved(LOADED), False, 0
-        self._woken, self._waker = socket.socketpair()
+        self._waker = Waker()
         self._changes = open_socket(NETFILTER, NFTABLES_GROUP)
 
     def wake(self) -> None:
-        if not select.select([self._woken], [], [], 0)[0]:
-            self._waker.send(b"!")
+        self._waker.wake()
 
     def run(self) -> None:
         seconds: float | None = None
         while True:
-            if self._woken in select.select([self._woken, self._changes], [], [], seconds)[0]:
-                self._woken.recv(4096)
-            elif seconds is None and not self._loaded:
-                has_news(self._changes)
-                continue
+            is_woken = self._waker.wait(seconds, self._changes)
             if has_news(self._changes, lambda _, message: POLICY_TABLE.encode() in message):
                 self._is_intact = False
+            elif not is_woken and seconds is None:
+                continue
             try:
                 if view := self._view():
                     self._follow(view)

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import json
 import os
-import select
 import socket
 import time
 from typing import TYPE_CHECKING
@@ -14,6 +13,7 @@ from .netlink import NETFILTER, NFTABLES_GROUP, has_news, open_socket
 from .routed_config import POLICY_TABLE, Config
 from .routed_divert import install, is_installed, update
 from .routed_path import RUN_FOLDER, converge
+from .service import Waker
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -36,14 +36,12 @@ class Keeper:
         self._config, self._parts, self._state = config, parts, state
         self._installed: set[bytes] | None = None
         self._written = ""
-        self._woken, self._waker = socket.socketpair()
-        self._waker.setblocking(False)
+        self._waker = Waker()
         self._rules = open_socket(NETFILTER, NFTABLES_GROUP)
         self._routes = open_socket(socket.NETLINK_ROUTE, IPV4_ROUTES_GROUP)
 
     def wake(self) -> None:
-        if not select.select([self._woken], [], [], 0)[0]:
-            self._waker.send(b"!")
+        self._waker.wake()
 
     def restore(self) -> None:
         """Raises `OSError`."""
@@ -61,9 +59,7 @@ class Keeper:
             has_news(sock)
         while True:
             left = max(looked + due - time.monotonic(), 0)
-            ready = select.select([self._woken, self._rules, self._routes], [], [], left)[0]
-            if self._woken in ready:
-                self._woken.recv(4096)
+            self._waker.wait(left, self._rules, self._routes)
             if has_news(self._rules, _is_deletion) | has_news(self._routes):
                 due = REST_SECONDS
             try:

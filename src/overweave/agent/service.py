@@ -5,6 +5,7 @@ from __future__ import annotations
 import array
 import contextlib
 import os
+import select
 import socket
 import sys
 import threading
@@ -37,6 +38,23 @@ def kept_socket(address: str, port: int, kind: socket.SocketKind) -> socket.sock
     sock = listen(address, port, kind)
     notify("FDSTORE=1", sock.fileno())
     return sock
+
+
+class Waker:
+    """Lets other threads end a thread's wait for sockets."""
+
+    def __init__(self) -> None:
+        self._woken, self._waker = socket.socketpair()
+
+    def wake(self) -> None:
+        if not select.select([self._woken], [], [], 0)[0]:
+            self._waker.send(b"!")
+
+    def wait(self, seconds: float | None, *sockets: socket.socket) -> bool:
+        """Returns whether it was woken."""
+        if is_woken := self._woken in select.select([self._woken, *sockets], [], [], seconds)[0]:
+            self._woken.recv(4096)
+        return is_woken
 
 
 def end_with_any_thread() -> None:
