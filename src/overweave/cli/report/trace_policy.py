@@ -8,6 +8,8 @@ from overweave.agent.policy import ICMP
 from overweave.networks.trace.model import Forbidden, Trace
 from overweave.remote.steps import some
 
+from . import cuts
+
 
 def policy_words(one: Forbidden) -> str:
     selected = one.target if one.direction == "ingress" else one.source
@@ -26,8 +28,8 @@ def policy_verdict(result: Trace) -> str:
         return f"{_packet(hole)} arrives although the policy forbids it: run `fab doctor`"
     ping, port = result.there and result.there.forbidden, result.port
     if decisive := result.forbidden_port or (ping if not port else None):
-        numbers = some(str(rule.number) for rule in decisive.rules)
-        words = f"the policy drops {_packet(decisive)}, by rule{'s' * (len(decisive.rules) > 1)} {numbers}"
+        numbers = [rule.number for rule in decisive.rules]
+        words = f"the policy drops {_packet(decisive)}, by {cuts.rules(numbers)}"
         return words + _next_step(decisive) * (not port)
     if result.ok and port and ping:
         untried = "the policy drops pings, so large packets were not tried"
