@@ -146,7 +146,8 @@ def test_it_outlasts_a_deployment_and_a_restart_but_not_its_ssh_connection(deplo
         assert answer(connect(forward), b"").split()[0].decode() == hashlib.sha256().hexdigest()
 
         deployed.do("host2", "docker exec web killall nc")
-        with connect(forward) as refused, pytest.raises(ConnectionResetError):
+        # The reset may be there before `connect` returns.
+        with pytest.raises(ConnectionResetError), connect(forward) as refused:
             refused.recv(1)
         await_line(process, "port 81 of web: Connection refused")
 
