@@ -321,7 +321,7 @@ class Bed:
 
     def do(self, name: str, script: str) -> str:
         """Run a shell script on a host, which must succeed."""
-        result = self.lab.host(name).run(("sh", "-ec", script))
+        result = self.lab.host(name).run(("sh", "-ec", script), timeout=SECONDS)
         assert result.ok, f"{name}: {script}: {result.output}"
         return result.stdout
 
