@@ -20,13 +20,12 @@ from .engine import Engine, EngineError
 from .flow_sources import TCP, Alike, dropped, ipv6_sockets, tracked
 from .namespaces import inside
 from .policy import label_term, terms_of
-from .policy_enforcer import RESOLV_CONFS
 from .protocol import report
 from .records import encode, parse
+from .resolv_conf import host_name_servers
 from .routed_config import DNS_PORT
-from .routed_path import saved
 from .routing import route
-from .survey import OWN_KERNEL, UNROUTED, name_servers
+from .survey import OWN_KERNEL, UNROUTED
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -107,7 +106,7 @@ class Host:
         self.owners: list[Owner] = []
         self._network, self._own = network, frozenset(own)
         self._ranges = [ip_network(one) for one in ranges]
-        self._resolvers = {one for path in RESOLV_CONFS for one in name_servers(saved(path).encode())}
+        self._resolvers = set(host_name_servers())
         self._published: dict[tuple[str, str, int], tuple[str, int]] = {}
         self._local: set[str] = set()
         self._parsed = lru_cache(maxsize=None)(ip_address)

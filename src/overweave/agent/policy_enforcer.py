@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import socket
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, NamedTuple
@@ -14,7 +13,7 @@ from .conntrack import Connection, forget
 from .netlink import NETFILTER, NFTABLES_GROUP, has_news, open_socket
 from .policy import Policy
 from .policy_tables import tables
-from .records import is_ip
+from .resolv_conf import host_name_servers
 from .routed_config import BRIDGE, DNS_PORT, POLICY_TABLE
 from .routed_guard import removing_policy
 from .routed_path import RUN_FOLDER, save, saved
@@ -27,7 +26,6 @@ if TYPE_CHECKING:
 
 LOADED = f"{RUN_FOLDER}/policy"
 """What the kernel has got last. The next agent learns from it which containers are new."""
-RESOLV_CONFS = ("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf")
 TABLE_DELETED, RETRY_SECONDS = 2, 1.0
 
 
@@ -50,15 +48,9 @@ def is_enforced() -> bool:
 def close_gate(policy: Policy) -> None:
     """Before the agent knows any container, unless the kernel still has the tables. Raises `OSError`."""
     if policy.rules and not is_enforced():
-        run("nft", "-f", "-", text=(text := tables(policy, {}, _resolvers())))
+        run("nft", "-f", "-", text=(text := tables(policy, {}, host_name_servers())))
         os.makedirs(RUN_FOLDER, 0o700, exist_ok=True)
         save(LOADED, saved(LOADED) or text)
-
-
-def _resolvers() -> list[str]:
-    """Up to Docker 27, an engine asks them from the container's namespace."""
-    named = (one for path in RESOLV_CONFS for one in re.findall(r"(?m)^nameserver\s+(\S+)", saved(path)))
-    return sorted({str(ip_address(one)) for one in named if is_ip(one)})
 
 
 class Enforcer:
@@ -93,7 +85,7 @@ class Enforcer:
                 self._is_intact, seconds = False, RETRY_SECONDS
 
     def _follow(self, view: View) -> None:
-        text = tables(view.policy, view.containers, _resolvers()) if view.policy.rules else ""
+        text = tables(view.policy, view.containers, host_name_servers()) if view.policy.rules else ""
         if text != self._loaded or (text and not self._is_intact):
             if text:
                 self._show_bridge_to_judge()

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import struct
 
+from .netlink import ask, attribute
 from .sockets import family_of
 
 IP_MTU, IPV6_MTU = 14, 24
-NLMSG_ERROR, RTM_GETROUTE, REQUEST = 2, 26, 1
+RTM_GETROUTE = 26
 RTA_DST, RTA_IP_PROTO, RTA_DPORT = 1, 27, 29
 
 
@@ -23,21 +23,13 @@ def route(address: str) -> tuple[str, int]:
         return sock.getsockname()[0], sock.getsockopt(*option)
 
 
-def route_socket() -> socket.socket:
-    return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
-
-
 def route_connection(sock: socket.socket, address: str, port: int) -> None:
     """Raises the `OSError` that a TCP connection to an IPv4 address would get from the routing. An `ip rule`
     may select by port, and the kernel routes a raw socket's packets without theirs."""
-    body = struct.pack(
-        "=BB10xHH4sHHB3xHH2s2x",
-        *(socket.AF_INET, 32),
-        *(8, RTA_DST, socket.inet_aton(address)),
-        *(5, RTA_IP_PROTO, socket.IPPROTO_TCP),
-        *(6, RTA_DPORT, port.to_bytes(2, "big")),
+    body = (
+        struct.pack("BB10x", socket.AF_INET, 32)
+        + attribute(RTA_DST, socket.inet_aton(address))
+        + attribute(RTA_IP_PROTO, bytes([socket.IPPROTO_TCP]))
+        + attribute(RTA_DPORT, port.to_bytes(2, "big"))
     )
-    sock.send(struct.pack("=IHH8x", 16 + len(body), RTM_GETROUTE, REQUEST) + body)
-    kind, code = struct.unpack_from("=4xH10xi", sock.recv(4096))
-    if kind == NLMSG_ERROR and code:
-        raise OSError(-code, os.strerror(-code))
+    next(ask(sock, RTM_GETROUTE, body, flags=0), None)

@@ -19,9 +19,10 @@ from .capture import ICMP, TCP, load_payload, mask, number_at, one_of, raw_socke
 from .dns import HEADER, RECURSE, addresses_in, query
 from .loop import Loop
 from .namespaces import inside
+from .netlink import open_socket
 from .packets import IPV4_HEADER, IPV6_HEADER, echo_request, ip_payload
 from .ping import ECHO_REPLY, SMALL
-from .routing import route, route_connection, route_socket
+from .routing import route, route_connection
 from .sockets import family_of, never_fragment, payloads, received
 from .syn_probe import CLOSED, OPEN, RST, SYN, syn
 from .syn_watch import RUN_BITS
@@ -176,7 +177,7 @@ class _Batch:
         return answer
 
     def _routed(self, probes: dict[int, Probe]) -> Iterator[tuple[int, Probe, Answer]]:
-        with route_socket() as routing:
+        with open_socket(socket.NETLINK_ROUTE) as routing:
             for number, probe in probes.items():
                 answer = self._answers[probe]
                 try:

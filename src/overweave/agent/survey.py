@@ -17,6 +17,7 @@ from .listeners import ANY, listeners
 from .namespaces import inside
 from .policy import terms_of
 from .records import PROBE_LABEL, ROUTED_LABEL, SWARM_TASK_LABEL, Endpoint, Listing, Published, is_ip
+from .resolv_conf import name_servers
 from .routing import route
 from .sender import Probe, send
 
@@ -28,8 +29,6 @@ YOUNG_SECONDS = 15
 MOST_PORTS = 3
 """So many of a container's listening ports are probed."""
 FILE_BYTES = 1 << 16
-MOST_RESOLVERS = 3
-"""The C library ignores further ones."""
 GENERATED_NAME = re.compile(r"[a-z]+_[a-z]+\d?")
 OWN_KERNEL = re.compile(r"runsc|gvisor|kata")
 """Runtimes whose containers don't use the host's network stack, so that no probe can be sent from them."""
@@ -279,13 +278,6 @@ def _read(path: str, default: str = "") -> bytes:
         if stat.S_ISREG(os.fstat(file.fileno()).st_mode):
             return file.read(FILE_BYTES)
     return default.encode()
-
-
-def name_servers(resolv_conf: bytes) -> tuple[str, ...]:
-    """As the C library reads the file: without a valid line, it asks the container itself."""
-    named = re.findall(rb"^nameserver[ \t]+([^\s#;]+)", resolv_conf, re.MULTILINE)
-    valid = tuple(filter(is_ip, (server.decode("ascii", "replace") for server in named)))
-    return valid[:MOST_RESOLVERS] or ("127.0.0.1",)
 
 
 def host_entries(hosts_file: bytes) -> Iterator[tuple[str, str]]:

@@ -22,8 +22,9 @@ from overweave.agent.records import (
     encode,
     parse,
 )
+from overweave.agent.resolv_conf import name_servers
 from overweave.agent.sender import MOST_IN_ONE, MOST_NAMESPACES, Probe, batches
-from overweave.agent.survey import dns_name, host_entries, name_servers
+from overweave.agent.survey import dns_name, host_entries
 
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=5),
