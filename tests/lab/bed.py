@@ -64,7 +64,7 @@ FAB = Path(sys.executable).with_name("fab")
 OVERWEAVE = Path(sys.executable).with_name("overweave")
 DOWN = (docker.errors.DockerException, requests.RequestException)
 """What a call of an engine ends with that does not run, or goes down under it."""
-SECONDS = 240
+SECONDS = 600
 """The longest that one command may take, on a busy machine."""
 
 

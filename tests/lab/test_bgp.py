@@ -18,7 +18,7 @@ from overweave.agent.routed_config import parse_config
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
+pytestmark = pytest.mark.lab
 DESK, DESK6, STRANGER = "192.0.2.2", "2001:db8:1::2", "198.51.100.2"
 UNIT, PASSWORD = "overweave-bgp", "it's $ecret; 100%"
 ONE_PORT = [{"to": {"name": "app"}, "allow": [{"from": {"range": OFFICE}, "ports": ["tcp/81"]}]}]

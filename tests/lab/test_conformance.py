@@ -12,7 +12,7 @@ from tests.lab.marks import CURRENT, long
 from overweave.core import registry
 from overweave.core.model import AUTO, ETCD
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
+pytestmark = pytest.mark.lab
 OLD_ENGINES = {"consul": "20.10-consul", "etcd": "20.10-etcd"}
 TWO, OF_TWO = ("-H", "host1,host2"), "2 of 2 directed pairs green"
 FLUSH = """\

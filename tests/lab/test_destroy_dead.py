@@ -48,6 +48,6 @@ def test_the_command_that_is_named_leaves_nothing(engine, carriers, dead, tmp_pa
         refused = bed.run("destroy-overlay", "--yes", "--inventory", str(bed.inventory))
         (command,) = (one for one in swarms.commands(refused) if one.startswith("fab "))
         words = (*shlex.split(command)[1:], "--yes")
-        bed.run(*words, seconds=400).ok()
+        bed.run(*words).ok()
         assert {bed.do(host.name, LEFT) for host in bed.hosts if host.running} == {"inactive\n"}
         assert bed.run(*words).ok().out.startswith("nothing to do")

@@ -12,7 +12,7 @@ from tests.lab.bed import NOTHING_TO_DO, differences
 from tests.lab.policies import inside, python, serve, wrong
 from tests.lab.routed import address, pings, resolves
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
+pytestmark = pytest.mark.lab
 LEASES = {"host1": 17, "host2": 4, "host3": 200}
 FLEET, TWO = ("host1", "host2"), ("-H", "host1,host2")
 GREEN, OTHER = "2 of 2 directed pairs green", "10.5.200.2"

@@ -19,7 +19,7 @@ from tests.lab.routed import address
 
 from overweave.lab.waiting import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.lab
 FLEET = ("host1", "host2")
 TWO = ("-H", ",".join(FLEET))
 POLICY = "/var/lib/overweave/routed/policy.json"

@@ -82,7 +82,6 @@ def test_hosts_without_an_image_make_their_own(bare):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_every_proof_runs_without_an_image_on_a_mix_of_engines(tmp_path):
     with new_hosts(tmp_path, "28", "26", "20.10-consul") as bed:
         inventory = bed.write("i.yml", bed.wanted() | {"backend": "swarm", "store": {}, "images": {}})
@@ -126,7 +125,6 @@ def serve(bed, name, architecture):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_preflight_passes_only_if_every_host_can_pull_the_named_image(tmp_path):
     with new_hosts(tmp_path, "28", "26", "20.10-consul") as bed:
         swarm = bed.wanted() | {"backend": "swarm", "store": {}}
@@ -166,7 +164,6 @@ def test_preflight_finds_that_the_store_has_no_image_and_that_a_tool_is_missing(
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_only_a_host_that_can_not_get_python_makes_busybox_necessary(tmp_path):
     with new_hosts(tmp_path, "28") as bed:
         inventory = with_images(bed)

@@ -125,7 +125,7 @@ def test_dnf_installs_docker_and_python_but_never_podman_docker(tmp_path):
 
         # Only the preflight of the new engine sees this.
         bed.do("host2", """mkdir /etc/docker; echo '{"live-restore": true}' > /etc/docker/daemon.json""")
-        refused = bed.deploy(OPTION, "--wait-lock", "200", seconds=600)
+        refused = bed.deploy(OPTION, "--wait-lock", "200")
         assert refused.status == 4
         assert "live-restore is on" in refused.said
         assert "Docker stays installed on host2" in refused.said

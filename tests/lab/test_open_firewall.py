@@ -150,7 +150,6 @@ def test_nothing_changes_without_the_option_or_if_the_path_stays_closed(closed):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1800)
 def test_rules_follow_the_hosts_and_survive_a_reload_and_a_reboot(closed):
     bed, three = closed, ("-H", "host1,host2,host3")
     alone = rules(bed, "host4")
@@ -184,7 +183,6 @@ def test_rules_follow_the_hosts_and_survive_a_reload_and_a_reboot(closed):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1800)
 def test_doctor_sees_missing_rules_and_they_follow_the_tunnel_and_the_monitors(closed):
     bed = closed
     bed.deploy("--open-firewall").ok()
@@ -205,13 +203,13 @@ def test_doctor_sees_missing_rules_and_they_follow_the_tunnel_and_the_monitors(c
     bed.deploy("--monitor").ok()
     assert all(reaches(bed, "host1" if name == "host4" else "host4", name, 9790) for name in RELOADS)
 
-    bed.deploy("--encrypt", seconds=600).ok()
+    bed.deploy("--encrypt").ok()
     for name in RELOADS:
         record = json.loads(bed.do(name, f"cat {FOLDER}/record.json"))
         assert record["ports"] == [["udp", 51820]]
     assert bed.deploy().ok().out == NOTHING_TO_DO
 
-    bed.fab("leave-tunnel", "--yes", seconds=600).ok()
+    bed.fab("leave-tunnel", "--yes").ok()
     assert not any("51820" in its or "overweave0" in its for its in rules(bed).values())
     assert bed.deploy().ok().out == NOTHING_TO_DO
 

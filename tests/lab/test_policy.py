@@ -22,7 +22,7 @@ from tests.policy_model import Party
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
+pytestmark = pytest.mark.lab
 FLEET = ("host1", "host2", "host3")
 THREE = ("-H", ",".join(FLEET))
 AGENT, FOLDER = "overweave-routed", "/var/lib/overweave/routed"

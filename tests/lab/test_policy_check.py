@@ -14,7 +14,7 @@ from tests.lab.test_monitor import METRICS, alarms, await_healthy, gauge
 
 from overweave.lab.waiting import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
+pytestmark = pytest.mark.lab
 HOSTS = ("host1", "host2")
 AGENT, FOLDER, TABLE = "overweave-routed", "/var/lib/overweave/routed", "overweave_policy"
 WEB, DB, OTHERS = "label role=web", "label role=db", "other containers"

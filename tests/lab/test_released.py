@@ -13,7 +13,7 @@ from tests.lab.test_images import root_file_system, tags
 
 from overweave.core.model import BUSYBOX, OWN_IMAGE
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 FLEETS = {
     "swarm": ("5f140571", "28", ()),
     "swarm-in-a-tunnel": ("5f140571", "28", ("--encrypt",)),

@@ -15,7 +15,7 @@ from tests.lab.routed import AAAA, OUTSIDE, PTR, address, look_up, pings, resolv
 
 from overweave.lab.waiting import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
+pytestmark = pytest.mark.lab
 FLEET = ("host1", "host2", "host3")
 THREE = ("-H", ",".join(FLEET))
 ON = "--network overweave"

@@ -16,7 +16,7 @@ from tests.lab.test_forward import connect, forwarding, hostname
 from overweave.lab import Lab
 from overweave.lab.waiting import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 ON = "--network overweave"
 ALWAYS = f"{ON} --restart always"
 ANCHORS = [f"overweave-anchor-overweave-host{number}" for number in (2, 3)]

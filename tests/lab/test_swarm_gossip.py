@@ -30,6 +30,6 @@ def test_no_anchor_fails_to_start_for_an_engine_that_has_missed_another(tmp_path
         late = DROP_UNTIL_JOINED.format(rule="OUTPUT -p tcp --dport 2377", peer=f"{net}.14", seconds=0)
         for name, script in (("host4", deaf), ("host5", late)):
             bed.do(name, f"systemd-run --quiet bash -c {shlex.quote(script)}")
-        ran = bed.deploy(seconds=300).ok()
+        ran = bed.deploy().ok()
         assert "20 of 20 directed pairs green" in ran.out
         assert "attaching to network failed" not in bed.do("host5", "journalctl -u docker")

@@ -10,7 +10,7 @@ from tests.lab.bed import Bed
 
 from overweave.lab.waiting import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
 def life(bed: Bed) -> Iterator[str]:

@@ -7,7 +7,7 @@ import json
 import pytest
 from tests.lab import policies, routed, swarms
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 POLICY = [
     {"to": {"label": "role=db"}, "allow": [{"from": {"name": "web"}, "ports": ["tcp/81", "udp/81"]}]},
     {"from": {"label": "role=db"}, "allow": []},

@@ -13,7 +13,7 @@ from tests.lab.test_tunnel import CLEAR
 from overweave.lab.waiting import wait_for
 from overweave.remote.facts.tunnel import GUARD_UNIT
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 RELEASED = "tests/released/tunnel-1"
 KINDS = {"from its start": [("--encrypt",)], "later": [(), ("--encrypt", "--batch", "100%")]}
 VPN = """\

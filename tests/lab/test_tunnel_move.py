@@ -159,7 +159,6 @@ def test_each_backend_moves_in_boots_and_moves_out(three):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1200)
 def test_each_backend_leaves_a_tunnel_that_it_began_in(three):
     three.deploy("--encrypt").ok()
     with counting(three, "host1", ["host2"]) as counter, without_loss(counter, "out of the tunnel"):

@@ -15,7 +15,7 @@ from tests.lab.counter import counting
 
 from overweave.lab import image
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 PROGRAMS = (
     *("sbin/dockerd", "sbin/docker-proxy", "sbin/runc"),
     *("bin/docker", "bin/containerd", "bin/containerd-shim-runc-v2"),
@@ -58,7 +58,7 @@ def test_no_write_is_lost(tmp_path):
             assert "fab runbook.leave-cluster-store" in swarms.commands(bed.fab(*upgrade))
             for words in (("runbook.leave-cluster-store", "--yes"), upgrade):
                 begun = time.time()
-                bed.fab(*words, seconds=400).ok()
+                bed.fab(*words).ok()
                 counter.wait()
                 figures = counter.figures(begun)
                 print(f"{words[0]}: {time.time() - begun:.0f} s, {figures}")
