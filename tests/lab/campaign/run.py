@@ -109,7 +109,8 @@ def _until_healthy(site: Site, after: str) -> None:
     with suppress(DeadlineExceeded):
         wait_for(lambda: not truth.broken(site), HEAL_SECONDS, "a healthy fleet")
         return
-    assert not truth.broken(site), f"after {after}"
+    failed = [f"{trial.source}: {trial.command}" for trial in truth.broken(site)]
+    assert not failed, f"after {after}: {failed}"
 
 
 def row(one: Outcome) -> tuple[str, ...]:
