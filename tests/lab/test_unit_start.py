@@ -1,10 +1,11 @@
-"""What the user is shown of a unit that does not start, with a real systemd and journal."""
+"""Which lines of a unit the user is shown, with a real systemd and journal."""
 
 from __future__ import annotations
 
 import pytest
-from tests.lab.marks import on_both
+from tests.lab.marks import on_both, on_current
 
+from overweave.remote.facts.live import JOURNAL
 from overweave.remote.steps.unit_start import START_UNIT
 
 pytestmark = pytest.mark.lab
@@ -16,6 +17,25 @@ UNITS = {
     "Requires=overweave-fails.service\nAfter=overweave-fails.service",
     "overweave-silent": "ExecStart=/bin/false",
 }
+REUSE_PID = """\
+go_back() { unshare --mount-proc sh -c 'echo 30000 > /proc/sys/kernel/ns_last_pid'; }
+go_back
+for _ in $(seq 200); do logger an earlier process; done
+go_back
+systemctl restart docker
+journalctl --sync
+journalctl -o cat _PID=$(systemctl show -p MainPID --value docker)
+"""
+
+
+@on_current
+@pytest.mark.long
+def test_the_lines_of_an_earlier_process_with_the_engines_pid_are_not_the_engines(clean):
+    """After a reboot, an engine often has the PID of the one before it."""
+    assert "an earlier process" in clean.do("host3", REUSE_PID)
+    lines = clean.do("host3", JOURNAL.shell())
+    assert "Starting up" in lines
+    assert "an earlier process" not in lines
 
 
 @on_both

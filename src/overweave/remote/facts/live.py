@@ -26,7 +26,10 @@ NAMED = "/run/netns/*"
 _JOURNAL = """\
 journal() { journalctl -o cat --no-pager "$@" 2> /dev/null; }
 if [ "$(systemctl show -p ActiveState --value "$1")" = active ]; then
-  journal "_PID=$(systemctl show -p MainPID --value "$1")" -n 2000 | tail -c 150000
+  # An earlier engine may have had the same PID. systemd has had invocation IDs since version 232.
+  run=$(systemctl show -p InvocationID --value "$1")
+  journal "_PID=$(systemctl show -p MainPID --value "$1")" ${run:+"_SYSTEMD_INVOCATION_ID=$run"} -n 2000 |
+    tail -c 150000
 else
   journal -u "$1" -n 50 | awk '
     /: (Succeeded|Deactivated successfully)[.]$/ { said = ""; next }
