@@ -91,6 +91,8 @@ def leaked(bed, broken, *, guarded=True):
         lock="/run/overweave-guard/lock" if guarded else "/dev/null",
     )
     captured = ""
+    # Nothing but a restart of the engine would bring its rules back after a flush.
+    bed.do("host2", "iptables-save > /tmp/rules")
 
     def sent():
         """An engine that the last break has cut off may drop its neighbour entries late, and then sends
@@ -99,7 +101,7 @@ def leaked(bed, broken, *, guarded=True):
         if not guarded:
             bed.do("host2", f"sh {FOLDER}/guard.sh down")
         captured += (now := bed.do("host2", script))
-        bed.do("host2", f"systemctl reload {TUNNEL}; {ping(bed)}")
+        bed.do("host2", f"iptables-restore < /tmp/rules; systemctl reload {TUNNEL}; {ping(bed)}")
         return f"{inner} dev vxlan0 lladdr" in now
 
     wait_for(sent, 120, "host2 knows host1's container while it is broken")

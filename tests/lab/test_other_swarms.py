@@ -263,6 +263,7 @@ def test_ports_of_a_node_behind_a_router_are_called_at_the_router(tmp_path):
         address_of_a_router(bed)
         # A kernel translates a packet only once, and here it is the router, too.
         bed.do("host1", f"iptables -t nat -I PREROUTING -d {PUBLIC}.11 -j DOCKER")
+        bed.do("host1", f"iptables -t nat -I POSTROUTING -o eth0 -j SNAT --to {PUBLIC}.11")
         for name in ("host2", "host3"):
             bed.do(name, f"ip route add unreachable {LAN}.11")
         bed.deploy().ok()
