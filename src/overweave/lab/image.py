@@ -22,6 +22,9 @@ from .spec import cache_root
 BUILD_SECONDS = 900
 DATES = ("Acquire::Check-Valid-Until", "Acquire::Check-Date")
 """Apt settings for a frozen mirror, whose package lists have expired."""
+NO_UPDATES = "Failed to fetch http://security.debian.org/"
+RELEASES = "http://deb.debian.org/debian"
+"""With a mirror, mmdebstrap takes the suite alone. Debian removes a suite's security updates before that."""
 
 
 @frozen
@@ -115,14 +118,24 @@ def of(wanted: recipe.Recipe, progress: Callable[[str], None], mirror: str = "")
             shutil.rmtree(stale)
         if image.folder.is_dir():
             return image
-        partial = image.folder.with_name(f".{image.folder.name}.partial")
-        partial.mkdir(parents=True)
         try:
-            _build(wanted, Image(partial), progress, mirror)
-            partial.rename(image.folder)
-        finally:
-            shutil.rmtree(partial, ignore_errors=True)
+            _build_whole(wanted, image, progress, mirror)
+        except LabUnavailable as error:
+            if mirror or NO_UPDATES not in error.message:
+                raise
+            progress(f"the security updates of {wanted.suite} can't be fetched: going on without them")
+            _build_whole(wanted, image, progress, RELEASES)
     return image
+
+
+def _build_whole(wanted: recipe.Recipe, image: Image, progress: Callable[[str], None], mirror: str) -> None:
+    partial = image.folder.with_name(f".{image.folder.name}.partial")
+    partial.mkdir(parents=True)
+    try:
+        _build(wanted, Image(partial), progress, mirror)
+        partial.rename(image.folder)
+    finally:
+        shutil.rmtree(partial, ignore_errors=True)
 
 
 def apt_options() -> Iterator[str]:
