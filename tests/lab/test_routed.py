@@ -161,11 +161,12 @@ def test_a_large_answer_comes_by_tcp(fleet):
 
 @pytest.mark.long
 def test_no_outside_name_fails_while_containers_come_and_go(fleet):
+    enough = "touch /run/enough; while systemctl --quiet is-active churn; do sleep 0.1; done"
     for name in FLEET:
         once = f"docker run --rm --name t-churn {ON} {fleet.image} sleep 0.3"
         churn = f"while [ ! -e /run/enough ]; do {once}; done"
-        fleet.do(name, f"rm -f /run/enough; systemd-run --quiet sh -c {shlex.quote(churn)}")
-        fleet.undo.append(lambda name=name: fleet.do(name, "touch /run/enough"))
+        fleet.do(name, f"rm -f /run/enough; systemd-run --quiet --unit churn sh -c {shlex.quote(churn)}")
+        fleet.undo.append(lambda name=name: fleet.do(name, enough))
     for name in FLEET:
         found = look_up(fleet, name, "example.org", "t-churn", times=3334)
         assert found[::2] == [[OUTSIDE]] * 3334
