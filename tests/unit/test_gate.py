@@ -10,6 +10,7 @@ from tests.contract.fakes import FakeEngine
 from tests.unit.remote.test_apply import Hosts, error_of
 
 from overweave.core.errors import DeadlineExceeded, OverweaveError, StoreError
+from overweave.remote.apply.containers import not_started
 from overweave.remote.apply.health_gate import STEADY_SECONDS
 from overweave.remote.steps import PassGate, RestartEngine
 from overweave.remote.stores.consul import NODES
@@ -153,6 +154,13 @@ TOLD = (
 def test_one_that_does_not_start_again_holds_the_gate_with_the_engines_reason(hosts):
     lost(hosts)
     assert error_of(lambda: hosts.stages([RestartEngine("a", "why")], [gate("a")]), DeadlineExceeded) == TOLD
+
+
+def test_a_stale_endpoint_has_a_remedy_of_its_own():
+    error = not_started("a", {"web": "endpoint with name web already exists in network overweave"})
+    assert (
+        error.hint == "remove the stale endpoint with `fab repair`, then run `docker start web` on the host"
+    )
 
 
 @pytest.mark.parametrize("behind", [True, False])

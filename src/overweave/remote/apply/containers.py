@@ -9,6 +9,7 @@ from overweave.core.command import change_script
 from overweave.core.errors import DeadlineExceeded, EngineError, FleetError, OverweaveError
 from overweave.core.protocols import Json, Progress, Writer, unless_gone
 from overweave.remote.facts.engine import MANAGED_LABELS
+from overweave.remote.steps.containers import NAME_TAKEN
 
 from .fleet_context import RunningContainer, StepContext
 
@@ -79,10 +80,12 @@ def _start(ran: RunningContainer, host: str, context: StepContext, *, again: boo
 def not_started(host: str, reasons: dict[str, str]) -> OverweaveError:
     """The error for containers that don't run, with the reason for each."""
     lines = "".join(f"\n    {name}: {why}" for name, why in reasons.items())
+    stale = any(NAME_TAKEN in why for why in reasons.values())
+    first = "remove the stale endpoint with `fab repair`" if stale else "fix what the engine reports"
     return DeadlineExceeded(
         f"these containers ran before the engine restarted, and don't run now:{lines}",
         host=host,
-        hint=f"fix what the engine reports, then run `docker start {' '.join(reasons)}` on the host",
+        hint=f"{first}, then run `docker start {' '.join(reasons)}` on the host",
     )
 
 
