@@ -365,6 +365,15 @@ BRIDGES = (
         "isolated on",
         "for port in $veth $vxlan; do bridge link set dev $port isolated off; done",
     ),
+    # It cuts the container off with a cluster store, and does no harm in a swarm.
+    Fault(
+        "bridge does not learn",
+        "bridge",
+        OVERLAY,
+        "bridge link set dev $veth learning off",
+        "learning off",
+        "bridge link set dev $veth learning on",
+    ),
     Fault(
         "bridge drops between two local containers",
         "bridge",
@@ -494,13 +503,6 @@ HARMLESS = (
         "FDB",
         OVERLAY,
         f"bridge fdb add {OTHER_MAC} dev $vxlan dst $peer_host self permanent",
-    ),
-    Fault(
-        "bridge does not learn",
-        "bridge",
-        OVERLAY,
-        "bridge link set dev $veth learning off",
-        undo="bridge link set dev $veth learning on",
     ),
     Fault(
         "first name server refuses",
