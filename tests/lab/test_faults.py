@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from tests.lab.bed import DROP_IN, GREEN, NET, NOTHING_TO_DO, directed, load, red
+from tests.lab.bed import CURL, DROP_IN, GREEN, NET, NOTHING_TO_DO, directed, load, red
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
+from overweave.remote.facts.store.record_keys import count, count_key
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -195,6 +196,13 @@ def test_an_endpoint_that_outlived_its_anchor_is_no_hindrance(deployed):
     assert "already exists in network overweave" in taken.stderr
     deployed.do("host3", "docker rm -f overweave-anchor-overweave-host3")
     repaired(deployed, "  run container overweave-anchor-overweave-host3 from busybox:1.30.1\n")
+
+
+def test_a_count_of_endpoints_that_are_gone_does_not_keep_the_network(deployed):
+    network = deployed.do("host1", "docker network inspect --format '{{.Id}}' overweave").strip()
+    url = f"http://127.0.0.1:8500/v1/kv/{count_key(network)}"
+    deployed.do("host1", f"{CURL} -X PUT -d '{count(4).decode()}' {url}")
+    assert "remove network overweave" in deployed.fab("destroy-overlay", "--yes").ok().err
 
 
 def test_an_anchor_that_was_removed_or_stopped_is_made_again(deployed):

@@ -8,12 +8,15 @@ from collections.abc import Mapping
 from dataclasses import field
 from typing import Any
 
-from overweave.core.errors import DeadlineExceeded, EngineError
+from overweave.core.errors import DeadlineExceeded, EngineError, StoreError
 from overweave.core.frozen import frozen
 from overweave.core.model import MTU_OPTION, ROUTED_LABEL
 from overweave.core.printable import visible
-from overweave.core.protocols import Engine, unless_gone
+from overweave.core.protocols import Engine, Json, unless_gone
+from overweave.core.store_protocols import KeyValue
 from overweave.remote.facts.networks import NONE_HERE
+from overweave.remote.facts.store.record_keys import count, count_key
+from overweave.remote.facts.store.records import ENDPOINTS
 from overweave.remote.undo import UndoRecord, call, network_words
 
 from .base import BaseStep, HostStep
@@ -95,12 +98,14 @@ class RemoveNetwork(HostStep):
             # A swarm needs a moment to release what a worker's container had.
             context.retry(remove, also=("has active endpoints", "is in use by task"))
         except EngineError as e:
-            leftovers = [] if e.status == 500 else _leftover_endpoints(engine, self.name)
-            if not leftovers:
+            if e.status == 500:
                 raise
+            leftovers = _leftover_endpoints(engine, self.name)
             for name in leftovers:
                 with contextlib.suppress(EngineError):
                     engine.disconnect(self.name, name)
+            if not (_reset_endpoint_count(engine.network(self.name), context.store) or leftovers):
+                raise
             context.retry(remove)
 
     def undo(self) -> UndoRecord | None:
@@ -114,6 +119,23 @@ def _pool(config: Mapping[str, Any]) -> str:
     """A subnet, and the part of it that containers get."""
     part = f", containers in {config['IPRange']}" if config.get("IPRange") else ""
     return f"{config['Subnet']}{part}"
+
+
+def _reset_endpoint_count(network: Json, store: KeyValue) -> bool:
+    """Set the store's count to 0 if it has no endpoint of the network. Returns whether that was done.
+
+    An engine deletes an endpoint first and lowers the count last, and only logs it if that fails. No engine
+    can remove the network afterwards.
+    """
+    if network.get("Scope") != "global":
+        return False
+    key = count_key(network["Id"])
+    with contextlib.suppress(StoreError):
+        # In this order: a new endpoint is either listed, or its engine's write makes the swap fail.
+        old = store.get(key)
+        if old and not any(store.tree(f"{ENDPOINTS}{network['Id']}/").values()):
+            return store.swap(key, old, count(0))
+    return False
 
 
 def _leftover_endpoints(engine: Engine, network: str) -> list[str]:
