@@ -33,7 +33,7 @@ from .tools import (
     tools_for,
 )
 
-MODES = ("startup", "growth", "check", "monitor", "churn", "routed", "policy")
+MODES = ("startup", "growth", "check", "monitor", "churn", "routed", "policy", "day-two")
 CURVE = "3,10,25,50"
 PICTURE = ROOT / "docs/speed.svg"
 ABOUT = """\
@@ -60,6 +60,7 @@ Each with a --help of its own:
   scripts/bench churn                           false alarms while containers start and stop
   scripts/bench routed                          names, the agent, throughput and boot of a routed network
   scripts/bench policy                          what 1,000 rules cost, and how soon a container has its rights
+  scripts/bench day-two                         adding and removing a host, backup, restore and migration
 """
 
 
@@ -138,7 +139,7 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
 
 def main(words: Sequence[str]) -> int:
     if words and words[0] in MODES:
-        return int(import_module(f"{__package__}.{words[0]}").main(words[1:]))
+        return int(import_module(f"{__package__}.{words[0].replace('-', '_')}").main(words[1:]))
     wanted = arguments(words)
     # Whatever is compiled or cached at a first start is not what is measured.
     for folder in (ROOT / "src", sysconfig.get_path("purelib")):
