@@ -365,7 +365,7 @@ BRIDGES = (
         "isolated on",
         "for port in $veth $vxlan; do bridge link set dev $port isolated off; done",
     ),
-    # It cuts the container off with a cluster store, and does no harm in a swarm.
+    # Mostly harmless, but with a cluster store it can cut the container off.
     Fault(
         "bridge does not learn",
         "bridge",
