@@ -100,11 +100,12 @@ class RemoveNetwork(HostStep):
         except EngineError as e:
             if e.status == 500:
                 raise
-            leftovers = _leftover_endpoints(engine, self.name)
+            network = engine.network(self.name)
+            leftovers = _leftover_endpoints(engine, network)
             for name in leftovers:
                 with contextlib.suppress(EngineError):
                     engine.disconnect(self.name, name)
-            if not (_reset_endpoint_count(engine.network(self.name), context.store) or leftovers):
+            if not (_reset_endpoint_count(network, context.store) or leftovers):
                 raise
             context.retry(remove)
 
@@ -138,15 +139,15 @@ def _reset_endpoint_count(network: Json, store: KeyValue) -> bool:
     return False
 
 
-def _leftover_endpoints(engine: Engine, network: str) -> list[str]:
+def _leftover_endpoints(engine: Engine, network: Json) -> list[str]:
     """Names of the network's endpoints that belong to no container of this engine, and that only our own
     containers can have left.
 
     While an engine can't reach its store, containers that stop leave their endpoint on the gateway bridge
     (measured with 20.10.5).
     """
-    containers = engine.network(network).get("Containers") or {}
-    if network == GATEWAY_BRIDGE:
+    containers = network.get("Containers") or {}
+    if network["Name"] == GATEWAY_BRIDGE:
         alive = {c["Id"] for c in engine.containers() if c["State"] in ("running", "paused")}
         names = [str(endpoint.get("Name")) for key, endpoint in containers.items() if key not in alive]
         return [name for name in names if name.startswith("gateway_")]
