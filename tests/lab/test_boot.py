@@ -41,7 +41,18 @@ def test_a_host_with_nothing_but_its_anchor_loses_power_while_its_store_lives(de
     faults.power_off(host)
     faults.power_on(host)
     deployed.prove(GREEN, 45)
-    assert "it is restarted, once" in drill.journal(deployed, host.name)
+    assert "restarting it without its store" in drill.journal(deployed, host.name)
+
+
+def test_a_host_with_several_containers_loses_power_while_its_store_lives(populated):
+    """A restart with the store makes its engine forget only one of their endpoints."""
+    host = populated.hosts[-1]
+    populated.do(host.name, "sync")
+    drill.off([host])
+    drill.on([host])
+    drill.whole_within(populated, time.monotonic())
+    assert "restarting the engine with its store" in drill.journal(populated, host.name)
+    assert "no-store" not in populated.do(host.name, "systemctl cat docker.service")
 
 
 def test_the_stores_host_alone_and_then_all_at_once(populated):

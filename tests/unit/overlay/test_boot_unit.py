@@ -399,6 +399,7 @@ case "$*" in
 "--quiet is-failed docker.service") [ -e "$ENGINE/failed" ] ;;
 "--no-block restart docker.service") echo "restart" >> "$ENGINE/log" ;;
 *"start docker.service") touch "$ENGINE/up"; rm "$ENGINE/failed" ;;
+"cat docker.service") cat "$ENGINE/unit" ;;
 "show -p MainPID "*) cat "$ENGINE/pid" ;;
 "show -p ExecMainStartTimestamp "*) at 43:43 ;;
 "show -p ActiveEnterTimestamp "*) at 43:55 ;;
@@ -489,6 +490,7 @@ class Machine:
                 "ENGINE": str(self.engine),
                 "OVERWEAVE_SECONDS": str(seconds),
                 "OVERWEAVE_ONCE": str(self.engine / "once"),
+                "OVERWEAVE_NO_STORE": str(self.engine / "drop-ins/no-store.conf"),
                 "OVERWEAVE_SPACES": str(self.engine),
             },
         )
@@ -684,16 +686,22 @@ def test_a_container_whose_name_was_put_aside_when_the_power_went_gets_it_back(h
     assert host.log() == ["rename aaaa app", "start aaaa"]
 
 
-def test_an_engine_that_is_stuck_with_what_went_with_the_power_is_restarted_once(host):
+def test_an_engine_that_is_stuck_after_a_power_loss_starts_once_without_its_store(host):
+    own, drop_in = "ExecStart=/usr/sbin/dockerd -H fd:// $DOCKER_OPTS", host.engine / "drop-ins/no-store.conf"
+    flags = "--cluster-store=consul://10.0.0.1:8501 --cluster-advertise=eth0:2376 --cluster-store-opt=kv.x=/y"
+    (host.engine / "unit").write_text(f"ExecStart=/bin/old\nExecStart=\n{own} {flags}\n\nExecReload=\n")
     its = host.given_up()
     (its / "why").write_text('could not get network sandbox (oper true): failed get network namespace ""\n')
     (its / "fails").write_text("as before\n")
-    told = "the engine is stuck with what was on an overlay before its power went: it is restarted, once"
+    told = "the engine is stuck with endpoints from before a power loss: restarting it without its store"
     assert host.run(5)[1][0] == told
     assert host.log()[:2] == ["restart", "fails"], "what a restart does not help is tried as all else"
+    assert drop_in.read_text() == f"[Service]\nExecStart=\n{own}\n"
+    assert host.run() == (0, ["restarting the engine with its store"])
+    assert not drop_in.parent.exists()
     host.turns.write_text("")
     assert told not in host.run(5)[1]
-    assert host.log().count("restart") == 1
+    assert host.log().count("restart") == 2
 
 
 def test_an_engine_that_systemd_has_given_up_is_started_again(host):

@@ -8,6 +8,7 @@ export LC_ALL=C DOCKER_HOST=unix:///var/run/docker.sock
 unset DOCKER_CONTEXT
 seconds=${OVERWEAVE_SECONDS:-600} tries=5 starts=3
 once=${OVERWEAVE_ONCE:-/run/overweave-restarted-docker} spaces=${OVERWEAVE_SPACES:-/var/run/docker/netns}
+no_store=${OVERWEAVE_NO_STORE:-/run/systemd/system/docker.service.d/zzz-overweave-no-store.conf}
 tried=$(mktemp -d) || exit
 aside= aside_prefix=overweave-aside-
 trap '[ ! "$aside" ] || docker rename "$aside" "${aside#$aside_prefix}"; rm -rf "$tried"' EXIT
@@ -60,14 +61,24 @@ by_hand() { # ID: whether somebody has stopped it, or never started it. Only Doc
   return 0
 }
 
-# An engine that loses its power, and has its store when it starts again, restores what it had on an overlay, has
-# no namespace for that any more, and lets nothing else on that overlay either. Started once more it has forgotten.
 restart_engine() {
+  systemctl daemon-reload
+  # Else these starts may exceed systemd's limit.
+  systemctl reset-failed docker.service
+  systemctl --no-block restart docker.service
+}
+
+# After a power loss, an engine that reaches its store restores its first overlay endpoint, finds no namespace for it,
+# and lets no container on that overlay. With the store it forgets only one such endpoint per start; without, all of
+# them (libnetwork, restoreEndpoints). The next run of this script gives it the store back.
+forget_endpoints() {
   [ ! -e "$once" ] || return
   : > "$once"
   did=1
-  echo "the engine is stuck with what was on an overlay before its power went: it is restarted, once"
-  systemctl --no-block restart docker.service
+  echo "the engine is stuck with endpoints from before a power loss: restarting it without its store"
+  line=$(systemctl cat docker.service | sed -n '/^ExecStart=/h; ${g; s/ --cluster-[a-z-]*=[^ ]*//gp}')
+  [ ! "$line" ] || { mkdir -p "${no_store%/*}" && printf '[Service]\nExecStart=\n%s\n' "$line" > "$no_store"; }
+  restart_engine
 }
 
 # A container that ends while the store has no leader, as when all of a host stops at once, leaves its endpoint there,
@@ -89,7 +100,7 @@ free() { # NAME NETWORK
 start() { # ID NAME
   count=$(cat "$tried/$1" 2> /dev/null)
   why=$(docker inspect --format '{{.State.Error}}' "$1" 2> /dev/null)
-  case $why in *'failed get network namespace'*) restart_engine && return ;; esac
+  case $why in *'failed get network namespace'*) forget_endpoints && return ;; esac
   [ "${count:-0}" -lt "$tries" ] || return
   echo $((${count:-0} + 1)) > "$tried/$1"
   said=$(timeout 90 docker start "$1" 2>&1 > /dev/null) || case $said in
@@ -211,6 +222,13 @@ repair_fdb() { # OVERLAYS, ADDRESS...
   done
 }
 
+if [ -e "$no_store" ]; then
+  echo "restarting the engine with its store"
+  rm "$no_store"
+  rmdir "${no_store%/*}" 2> /dev/null
+  restart_engine
+  exit
+fi
 did= skipped= good=0
 while [ "$good" -lt 2 ]; do
   missing=
