@@ -6,13 +6,16 @@ import json
 
 import pytest
 from tests.lab.bed import NET, changes, differences, load
+from tests.lab.drill import journal
 
 from overweave.lab import faults
+from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 RUN = "docker run -d --name {0} --stop-signal KILL --restart always busybox:1.30.1 sleep 9999"
 NOTHING = "nothing to do: all listed networks are as wanted\n"
 IMAGE = "busybox:1.30.1"
+MESH = {"mesh": {"driver": "overlay", "subnets": ["10.78.0.0/24"]}}
 
 
 def listed(**more):
@@ -99,6 +102,63 @@ def test_two_hosts_share_a_network_by_macvlan(apart):
     apart.fab("destroy-overlay", "--yes").ok()
     apart.do("host1", "docker network rm theirs > /dev/null")
     assert differences(before, apart.state()) == []
+
+
+def test_an_overlay_of_a_cluster_store_harms_no_engine_until_it_is_removed(deployed):
+    """The last container that leaves an overlay costs Docker 20.10 a thread, even if it is a probe."""
+    bed = deployed
+    with_it, without = (bed.write(f"{len(n)}.yml", bed.wanted() | {"networks": n}) for n in (MESH, {}))
+    before = bed.state()
+    assert "6 of 6 directed pairs green on mesh" in bed.fab("apply-networks", inventory=with_it).ok().out
+    bed.do("host2", f"docker run --rm --network mesh --ip 10.78.0.2 {IMAGE} true")
+    bed.fab("doctor").ok()
+    assert bed.fab("apply-networks", inventory=with_it).ok().out == NOTHING
+
+    some = bed.fab("apply-networks", "--yes", "-H", "host1,host2", inventory=without)
+    assert (some.status, "not named have overweave-anchor-mesh-host3 on it" in some.said) == (4, True)
+    removed = bed.fab("apply-networks", "--yes", inventory=without).ok()
+    assert "the engines of host1, host2, host3 leave an overlay" in removed.out
+    assert "next: `fab repair`" in removed.err
+    bed.fab("repair", "--yes").ok()
+    assert [its.as_made for its in bed.state().values()] == [its.as_made for its in before.values()]
+
+
+@pytest.mark.long
+def test_listed_overlays_go_through_the_life_of_a_fleet_with_a_cluster_store(clean):
+    bed = clean
+    path = bed.write("mesh.yml", bed.wanted() | {"networks": MESH})
+    anchors = "docker ps -a --filter name=anchor-mesh --format '{{.State}}'"
+    before = bed.state()
+    bed.deploy().ok()
+    bed.fab("apply-networks", inventory=path).ok()
+
+    faults.power_off(bed.lab.host("host2"))
+    faults.power_on(bed.lab.host("host2"))
+    wait_for(lambda: "all there" in journal(bed, "host2"), 120, "the end of the boot")
+    assert bed.do("host2", anchors) == "running\n"
+    bed.fab("remove-host", "host3", "--yes", inventory=path).ok()
+    assert bed.do("host3", anchors) == ""
+    bed.fab("add-host", "host3", "--yes", inventory=path).ok()
+    bed.fab("apply-networks", inventory=path).ok()
+    assert bed.do("host3", anchors) == "running\n"
+    bed.fab("destroy-overlay", "--yes", inventory=path).ok()
+    assert differences(before, bed.state()) == []
+
+    bed.deploy().ok()
+    bed.fab("apply-networks", inventory=path).ok()
+    bed.fab("migrate", "--to", "swarm", "--yes", inventory=path).ok()
+    bed.fab("migrate", "--finish", "--yes", inventory=path).ok()
+    assert [bed.do(host.name, anchors) for host in bed.hosts] == [""] * 3
+
+
+@pytest.mark.long
+def test_a_proof_of_an_overlay_without_containers_says_what_it_costs_old_engines(deployed):
+    deployed.do("host1", "docker network create -d overlay theirs")
+    deployed.undo.append(lambda: deployed.do("host1", "docker network rm theirs"))
+    ran = deployed.fab("validate-overlay", "--network", "theirs").ok()
+    assert "when the probes end, the engines of host1, host2, host3 leave an overlay" in ran.err
+    assert "threads of the engine are stuck" in deployed.fab("doctor").out
+    deployed.fab("repair", "--yes").ok()
 
 
 @pytest.mark.long

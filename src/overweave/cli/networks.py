@@ -59,6 +59,8 @@ def apply_networks(c: FleetContext, options: Options = CHANGING, replace: bool =
             run.progress("", "NOT proven")
         elif not outcome.proofs:
             run.progress("", "nothing was tested now; `fab validate-overlay --network NAME` tests a network")
+        if outcome.first.harmed:
+            run.progress("", "next: `fab repair` restarts the engines that have left an overlay")
         exit_unless(outcome.green)
 
 

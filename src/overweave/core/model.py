@@ -408,6 +408,10 @@ class Fleet:
     def only(self, names: Container[str]) -> Fleet:
         return replace(self, hosts=tuple(host for host in self.hosts if host.name in names))
 
+    def with_network(self, name: str) -> Fleet:
+        """The same hosts, for work on another of their overlays."""
+        return replace(self, network=replace(self.network, name=name))
+
     def host(self, name: str) -> Host:
         return self._by_name[name]
 

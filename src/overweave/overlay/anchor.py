@@ -12,25 +12,28 @@ So one small container, of a megabyte, stays on every host, and the probes of a 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
+from overweave.core.declared_networks import LABEL
 from overweave.core.model import ANCHOR_LABEL, OWN_IMAGE, OWN_LOG, SPEC_LABEL, Fleet, spec_digest
 from overweave.core.names import container_name, valid_name
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Container, Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.steps import RemoveContainer, RunContainer
+from overweave.remote.steps import RemoveContainer, RunContainer, some
 
 from .backend import backend_of
 from .images import probe_image
 
+PREFIX = "overweave-anchor-"
 FOREVER = 2**31 - 1
 """Seconds. Not every `sleep` knows "infinity"."""
 
 
 def name(fleet: Fleet, host: str) -> str:
-    return container_name(f"overweave-anchor-{fleet.network.name}", host)
+    return container_name(f"{PREFIX}{fleet.network.name}", host)
 
 
 def spec(fleet: Fleet, host: HostFacts) -> dict[str, Any]:
@@ -54,6 +57,24 @@ def existing_anchors(fleet: Fleet, engine: Engine | Absent) -> tuple[Container, 
     """The network's anchors on a host, under any name."""
     containers = engine.containers if isinstance(engine, Engine) else ()
     return tuple(c for c in containers if c.labels.get(ANCHOR_LABEL) == fleet.network.name)
+
+
+def of_listed_networks(host: HostFacts) -> tuple[Container, ...]:
+    """The anchors that `apply-networks` has started on a host."""
+    return tuple(c for c in host.containers if ANCHOR_LABEL in c.labels and LABEL in c.labels)
+
+
+def is_held(host: HostFacts, network: str) -> bool:
+    """Whether any container keeps a host in an overlay."""
+    return any((c.running or c.paused) and network in c.networks for c in host.containers)
+
+
+def needs_restart(hosts: Iterable[str]) -> str:
+    """What to tell about hosts whose last container leaves an overlay."""
+    return (
+        f"the engines of {some(hosts)} leave an overlay, and then reach their store only now and then "
+        "(moby#39036): afterwards, `fab repair` restarts them"
+    )
 
 
 def anchors(facts: FleetFacts, *, gone: bool, anew: bool) -> list[RemoveContainer | RunContainer]:

@@ -106,6 +106,8 @@ class Backend(ABC):
     """Containers join its networks only if these are created as attachable."""
     unique_names = False
     """A container's name can exist only once on a network."""
+    needs_anchors = False
+    """An engine is harmed when its last container leaves an overlay: see `anchor`."""
     keeps_addresses = False
     """A host keeps the address with which it joined, whatever the inventory says later."""
     ipv6 = False

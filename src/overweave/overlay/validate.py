@@ -13,7 +13,7 @@ from overweave.overlay.proof.run import prove
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage, make_plan
 
-from . import gateway_bridge, python
+from . import anchor, gateway_bridge, python
 from .backend import backend_of
 from .changes import apply_plan
 from .doctor.lower_layers import causes_first, explain_hanging
@@ -38,6 +38,10 @@ def validate(session: Session, choice: Choice, facts: FleetFacts | None = None) 
         refuse_without_network(session, facts, choice)
     without_probe = running_anchors(facts) | backend_of(facts.fleet).drained(facts)
     new = choice.fresh or len(without_probe) < len(session.fleet.names)
+    if new and backend_of(facts.fleet).needs_anchors:
+        network = facts.fleet.network.name
+        if alone := [name for name in session.fleet.names if not anchor.is_held(facts.hosts[name], network)]:
+            session.progress("", f"when the probes end, {anchor.needs_restart(alone)}")
     with probing(session, facts, new=new, joining=session.fleet.names if new else ()):
         return prove(session, facts, choice)
 

@@ -210,4 +210,5 @@ def site_of(bed: Bed, roles: Roles = ROLES) -> Iterator[Site]:
         end += f"; docker ps -aqf label={LABEL} | xargs -r docker rm -f"
         each(lambda host: bed.do(host, end), names)
         none = bed.write("campaign.yml", bed.wanted() | {"networks": {}})
-        bed.fab("apply-networks", "--yes", inventory=none).ok()
+        if "next: `fab repair`" in bed.fab("apply-networks", "--yes", inventory=none).ok().err:
+            bed.fab("repair", "--yes").ok()

@@ -33,7 +33,7 @@ PROVEN = "overweave/proven/"
 
 class ClusterStoreBackend(Backend):
     noun, scope = "store", "global"
-    unique_names = True
+    unique_names = needs_anchors = True
 
     gather_details = staticmethod(gather.gather_details)
     gather = staticmethod(gather.gather)

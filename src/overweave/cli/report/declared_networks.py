@@ -9,6 +9,7 @@ from rich.text import Text
 
 from overweave.networks.declared.network_changes import Drift
 from overweave.networks.declared.plan import Reconciliation
+from overweave.overlay import anchor
 from overweave.overlay.proof.matrix import Matrix
 
 from . import data, text
@@ -26,6 +27,8 @@ def differences(reconciliation: Reconciliation, order: Sequence[str]) -> Rendera
         parts.append(Text.assemble(("REFUSED ", "bold red"), str(e)))
     if reconciliation.plan or not reconciliation.refused:
         parts.append(text.plan(reconciliation.plan, order))
+    if reconciliation.harmed:
+        parts.append(Text(anchor.needs_restart(reconciliation.harmed), style="yellow"))
     return Group(*parts, *waiting(reconciliation))
 
 

@@ -29,7 +29,7 @@ def plan_stop(site: Site, name: str, backend: str, also: Iterable[Step] = ()) ->
     host = site.host(name)
     # The anchor goes before anything stops: a host without one is a host whose turn is not over.
     steps: list[Step] = [*remove_left_over_probes(host)]
-    for container in anchor.existing_anchors(site.fleet, host.engine):
+    for container in (*anchor.of_listed_networks(host), *anchor.existing_anchors(site.fleet, host.engine)):
         steps.append(RemoveContainer(name, f"its network goes with the {backend}", container.name))
     steps += also
     if names := site.stops(name):

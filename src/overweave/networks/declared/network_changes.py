@@ -8,6 +8,7 @@ from overweave.core.declared_networks import LABEL, Joining, WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
+from overweave.overlay import anchor
 from overweave.overlay.backend import backend_of
 from overweave.remote.facts.containers import ContainerFact
 from overweave.remote.facts.engine import NetworkFact
@@ -46,7 +47,7 @@ class NetworkChanges:
 
     def add_listed(self, network: WantedNetwork, *, replace: bool) -> None:
         """Create a listed network where it is missing. One that differs is refused, or replaced on demand."""
-        existing = {host: fact for host, fact in self._existing() if fact.name == network.name}
+        existing = {host: fact for host, fact in self.existing() if fact.name == network.name}
         self.refused += _refuse_equal_names(network, self.facts.fleet)
         hosts = _hosts_to_change(network, existing, self.facts)
         if not hosts and network.everywhere:
@@ -71,7 +72,7 @@ class NetworkChanges:
     def remove_unlisted(self, wanted: Mapping[str, WantedNetwork], why: str) -> None:
         """Remove networks that were made for an inventory and are not ``wanted`` on their host any more."""
         makers, decided = _overlay_makers(self.facts), set(self.remove)
-        for host, fact in self._existing():
+        for host, fact in self.existing():
             network = wanted.get(fact.name)
             listed = network is not None and (network.everywhere or host in network.hosts)
             can_remove = fact.scope != "swarm" or host in makers
@@ -79,7 +80,7 @@ class NetworkChanges:
                 decided.add(fact.id)
                 self._remove(fact, host, why)
 
-    def _existing(self) -> Iterator[tuple[str, NetworkFact]]:
+    def existing(self) -> Iterator[tuple[str, NetworkFact]]:
         for host in self.facts.fleet.names:
             yield from ((host, network.fact) for network in self.on_hosts[host].networks or ())
 
@@ -90,7 +91,10 @@ class NetworkChanges:
         strangers = []
         for name in [host] if fact.scope == "local" else self.on_hosts:
             recorded = self.facts.hosts[name].notes.connected.get(fact.name, {})
+            anchors = {c.name for c in anchor.of_listed_networks(self.facts.hosts[name])}
             for container in _containers_on(self.on_hosts[name], fact):
+                if container.name in anchors:
+                    continue
                 if (name, container.name) in ours or recorded.get(container.name) == container.id:
                     step = LeaveNetwork(name, why, container.name, fact.id, fact.name)
                     self.disconnect[name, fact.name, container.name] = step

@@ -8,6 +8,7 @@ from dataclasses import replace
 from overweave.core.declared_networks import LABEL, Joining, WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
+from overweave.overlay import anchor
 from overweave.overlay.backend import backend_of
 from overweave.overlay.network import remove_left_over_probes
 from overweave.remote.facts.declared_networks import CONNECTED, note
@@ -17,7 +18,7 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.networks import HostNetworks
 from overweave.remote.steps import Plan, RemoveFile, Stage, Step, WriteFile, make_plan
 
-from . import shim
+from . import anchors, shim
 from .connections import UNLISTED, ConnectionChanges, change_connections
 from .network_changes import Drift, NetworkChanges
 from .subnets import placed
@@ -25,12 +26,14 @@ from .subnets import placed
 
 @frozen
 class Reconciliation:
-    """``refused`` is what prevents the plan. ``waiting`` are listed containers that don't exist yet."""
+    """``refused`` is what prevents the plan. ``waiting`` are listed containers that don't exist yet.
+    ``harmed`` are the hosts whose engines need a restart afterwards, since they leave an overlay."""
 
     plan: Plan
     drift: tuple[Drift, ...] = ()
     refused: tuple[Refused, ...] = ()
     waiting: tuple[Joining, ...] = ()
+    harmed: tuple[str, ...] = ()
 
 
 def reconcile(
@@ -39,7 +42,8 @@ def reconcile(
     """The steps that give hosts the networks of an inventory. What is already right stays."""
     wanted = {network.name: network for network in facts.fleet.networks or ()}
     decided = plan_for(wanted, facts, on_hosts, why=UNLISTED, replace_networks=replace_networks)
-    return replace(decided, plan=placed(decided.plan, facts))
+    refused = (*decided.refused, *anchors.refuse_unnamed_hosts(decided.plan, facts, on_hosts))
+    return replace(decided, plan=placed(decided.plan, facts), refused=refused)
 
 
 def plan_for(
@@ -69,7 +73,7 @@ def plan_for(
         refused += backend_of(facts.fleet).network_users(facts, step.name)
     waiting = tuple(joining for changes in connections for joining in changes.waiting)
     plan = _plan(wanted, networks, connections, why)
-    return Reconciliation(plan, tuple(networks.drift), tuple(refused), waiting)
+    return Reconciliation(plan, tuple(networks.drift), tuple(refused), waiting, anchors.harmed(networks))
 
 
 def _refuse_silent(host: HostFacts, answer: HostNetworks) -> Refused | None:
@@ -102,11 +106,13 @@ def _plan(
         Stage("left over", tuple(probes) if changes_networks else ()),
         Stage("note", tuple(step for before, _ in records for step in before), guarded=True),
         Stage("containers off networks", disconnect),
+        Stage("old anchors", tuple(anchors.remove(wanted, networks, why))),
         Stage("old shims", tuple(s for h in hosts for s in _remove_shims(h, wanted, networks, why))),
         Stage("old networks", tuple(networks.remove.values())),
         Stage("networks", tuple(networks.create), guarded=True),
         Stage("shims", tuple(s for h in hosts for s in _install_shims(h, wanted, networks)), guarded=True),
         Stage("containers on networks", connect, guarded=True),
+        Stage("anchors", tuple(anchors.run(wanted, networks)), guarded=True, in_turns=True),
         Stage("note of it", tuple(step for _, after in records for step in after)),
     )
 
@@ -172,20 +178,26 @@ def departing(facts: FleetFacts, answer: HostNetworks, why: str) -> Reconciliati
             for c in answer.containers
         )
         answer = replace(answer, networks=local, containers=containers)
-    return removal(replace(facts, hosts={name: facts.hosts[name]}, fleet=alone), {name: answer}, why=why)
+    # The host's departure removes all of its anchors.
+    of_host = without_listed(replace(facts, hosts={name: facts.hosts[name]}, fleet=alone))
+    return removal(of_host, {name: answer}, why=why)
 
 
 def has_declared_networks(host: HostFacts) -> bool:
     """Whether anything on a host was made because an inventory lists a network."""
-    return bool(host.notes.text or host.notes.shims) or any(LABEL in n.labels for n in host.networks)
+    made = host.notes.text or host.notes.shims or anchor.of_listed_networks(host)
+    return bool(made) or any(LABEL in n.labels for n in host.networks)
 
 
 def without_listed(facts: FleetFacts) -> FleetFacts:
+    """The facts as they are once the listed networks and their anchors are removed."""
 
     def bare(host: HostFacts) -> HostFacts:
         if not isinstance(host.engine, Engine):
             return host
         others = tuple(n for n in host.engine.networks if LABEL not in n.labels)
-        return replace(host, engine=replace(host.engine, networks=others))
+        leaving = anchor.of_listed_networks(host)
+        containers = tuple(c for c in host.containers if c not in leaving)
+        return replace(host, engine=replace(host.engine, networks=others, containers=containers))
 
     return replace(facts, hosts={name: bare(host) for name, host in facts.hosts.items()})

@@ -160,8 +160,7 @@ def _proofs(session: Session, plan: Plan) -> dict[str, Matrix]:
             continue
         session.progress("", f"proof of network {network.name}")
         if network.everywhere:
-            fleet = replace(session.fleet, network=replace(session.fleet.network, name=network.name))
-            with_network = session.with_fleet(fleet)
+            with_network = session.with_fleet(session.fleet.with_network(network.name))
             facts = gather_facts(with_network)
             with overlay_validate.probing(with_network, facts, new=True):
                 proofs[network.name] = prove(with_network, facts, recording=False)

@@ -8,6 +8,7 @@ from dataclasses import field
 from ipaddress import IPv4Interface
 
 from overweave.agent.routed_config import VXLAN, Config
+from overweave.core.declared_networks import LABEL
 from overweave.core.errors import FleetError, Refused, UsageError, refuse
 from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED
@@ -41,7 +42,8 @@ class Place:
     containers, by host; ``images`` are for probes where there are none, and ``busybox`` is for pairs without
     Python. ``avoid`` are addresses that must not answer from the network, by name. ``encryption``: None if
     the network is not said to be encrypted, or if nobody wants to know. ``closed``: see
-    `Backend.drained`. ``routed`` has the settings of a routed network."""
+    `Backend.drained`. ``routed`` has the settings of a routed network. ``listed``: `apply-networks` has
+    created it."""
 
     network: str
     network_id: str
@@ -55,6 +57,12 @@ class Place:
     encryption: Encryption | None = None
     closed: Mapping[str, str] = field(default_factory=dict)
     routed: Config | None = None
+    listed: bool = False
+
+    @property
+    def foreign(self) -> bool:
+        """Whether no deployment has created the network."""
+        return self.listed or not self.anchors
 
     @property
     def has_vxlan(self) -> bool:
@@ -124,6 +132,7 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
         images={name: probe_image(fleet, facts.hosts[name]) for name in fleet.names},
         busybox=fleet.images.busybox,
         anchors=anchors,
+        listed=LABEL in network_fact.labels,
         avoid=_other_addresses(session, facts, network_fact) if choice.isolation else {},
         encryption=_encryption(facts, network_fact, routed) if choice.clear else None,
         routed=routed,

@@ -45,7 +45,7 @@ def prove(
         largest=largest,
         vxlan=vxlan_port(facts),
         routed=place.routed is not None,
-        foreign=not place.anchors,
+        foreign=place.foreign,
         tunnel=now.fleet.tunnel.port if red and now.fleet.tunnel and not unrouted(now) else 0,
     )
     matrix = replace(matrix, causes=causes(matrix, context))
@@ -53,7 +53,7 @@ def prove(
         below = outages(session, now, [(pair.source, pair.target) for pair in matrix.red])
         matrix = replace(matrix, causes=with_lower_layers(matrix.causes, below, relays_of(now)))
     # Nobody would ever remove the record of a network that Overweave has not deployed.
-    if recording and place.anchors:
+    if recording and not place.foreign:
         record(session, facts, matrix, whole=choice.whole)
     return matrix
 

@@ -29,6 +29,12 @@ def test_local_networks_are_made_on_each_host_and_an_overlay_once():
         f"host1: create bridge network shop (10.77.0.0/24) {LISTED}",
         f"host2: create bridge network shop (10.77.0.0/24) {LISTED}",
         f"host1: create overlay network mesh (10.78.0.0/16) {LISTED}",
+        "-- anchors",
+        *(
+            f"{host}: run container overweave-anchor-mesh-{host} from {world.fleet.images.probe} "
+            "(it keeps the host in the overlay)"
+            for host in world.names
+        ),
     ]
     assert world.networks["host1"]["lan"]["Labels"] == {LABEL: "lan"}
     assert "Attachable" not in world.networks["host1"]["mesh"], "an engine of a cluster store refuses it"
@@ -220,7 +226,9 @@ def test_what_is_not_listed_any_more_is_removed_on_every_host_and_an_overlay_onc
     world.apply()
     world.make("host1", "theirs")
     world.wanted = {"lan": LAN | {"hosts": ["host1"]}}
-    assert world.apply() == [
+    anchors, _, _, *networks = world.apply()
+    assert anchors == "-- old anchors"
+    assert networks == [
         "-- old networks",
         "host1: remove network mesh [destructive] (the inventory does not list it any more)",
         "host2: remove network lan [destructive] (the inventory does not list it any more)",

@@ -15,16 +15,18 @@ from overweave.networks.declared.plan import departing, reconcile, removal
 from overweave.remote.facts import declared_networks
 from overweave.remote.facts.containers import ContainerFact, Endpoint
 from overweave.remote.facts.declared_networks import DeclaredState
-from overweave.remote.facts.engine import parse_network
-from overweave.remote.facts.networks import HostNetworks, NetworkSeen
+from overweave.remote.facts.engine import Container, parse_network
+from overweave.remote.facts.networks import HostNetworks, NetworkEndpoint, NetworkSeen
 from overweave.remote.steps import (
     ConnectContainer,
     CreateNetwork,
     InstallUnit,
     LeaveNetwork,
+    RemoveContainer,
     RemoveFile,
     RemoveNetwork,
     RemoveUnit,
+    RunContainer,
     WriteFile,
 )
 
@@ -38,6 +40,7 @@ class World:
         self.wanted = networks
         self.networks = {name: {} for name in self.names}
         self.containers = {name: {} for name in self.names}
+        self.anchors = {name: {} for name in self.names}
         self.notes = dict.fromkeys(self.names, DeclaredState())
         self.parents = {
             name: Parents({"lo": Parent("lo", True, 65536), "eth0": Parent("eth0", True, 1500)})
@@ -82,20 +85,31 @@ class World:
         for name in fleet.names:
             its = facts.hosts[name]
             own = tuple(parse_network(raw) for raw in self.networks[name].values())
-            hosts[name] = replace(
-                its, notes=self.notes[name], engine=replace(its.engine, networks=(*its.engine.networks, *own))
-            )
+            containers = (*its.containers, *self.anchors[name].values())
+            engine = replace(its.engine, networks=(*its.engine.networks, *own), containers=containers)
+            hosts[name] = replace(its, notes=self.notes[name], engine=engine)
         return replace(facts, hosts=hosts)
 
     def seen(self):
         return {
             name: HostNetworks(
                 name,
-                tuple(NetworkSeen(parse_network(raw), ()) for raw in self.networks[name].values()),
+                tuple(
+                    NetworkSeen(parse_network(raw), self.plugs(raw)) for raw in self.networks[name].values()
+                ),
                 tuple(self.containers[name].values()),
             )
             for name in self.fleet.names
         }
+
+    def plugs(self, network):
+        return tuple(
+            NetworkEndpoint(e.id, its.name, "", e.fixed, "")
+            for containers in self.containers.values()
+            for its in containers.values()
+            for e in its.endpoints
+            if e.network_id == network["Id"]
+        )
 
     def settled_fleet(self):
         return replace(self.site.fleet, networks=self.fleet.networks, hosts=self.fleet.hosts)
@@ -145,6 +159,17 @@ class World:
                     raw = self.networks[name].pop(step.name, None)
                     for its in self.containers[name].values():
                         assert all(e.network_id != (raw or {}).get("Id") for e in its.endpoints)
+            case RunContainer():
+                ((network, endpoint),) = step.spec["NetworkingConfig"]["EndpointsConfig"].items()
+                assert step.replace == (step.name in self.anchors[host])
+                self.run(
+                    host, step.name, network, fixed=endpoint.get("IPAMConfig", {}).get("IPv4Address", "")
+                )
+                self.anchors[host][step.name] = Container(
+                    step.name, "", True, step.spec["Labels"], (network,)
+                )
+            case RemoveContainer():
+                del self.containers[host][step.name], self.anchors[host][step.name]
             case ConnectContainer():
                 self.plug(host, step.container, step.network, step.aliases, step.address)
             case LeaveNetwork():
