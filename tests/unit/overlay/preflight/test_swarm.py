@@ -224,6 +224,16 @@ def test_an_engine_whose_swarm_is_not_well(member, seen, fix):
     assert found(membership, site(host2={"member": member})) == [("swarm.state", "host2", seen, "", fix)]
 
 
+@pytest.mark.parametrize(
+    ("address", "remote"), [("10.0.0.2", "10.0.0.2:2377"), ("fd00::2", "[fd00::2]:2377")]
+)
+def test_named_managers_without_a_leader_are_not_asked_for(address, remote):
+    member = {"state": "active", "node": "n", "address": address, "remotes": (remote,)}
+    ((check, *_, fix),) = found(membership, site(host2={"member": member}))
+    assert check == "swarm.leader"
+    assert fix.startswith("its managers may be electing one")
+
+
 def test_a_worker_whose_managers_are_not_named():
     its = {"state": "active", "node": "n"}
     more = {"remotes": ("10.0.0.99:2377", "10.0.0.98:2377")}

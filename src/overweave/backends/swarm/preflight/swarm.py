@@ -7,6 +7,7 @@ from ipaddress import IPv4Network
 
 from overweave.core.engine_versions import version
 from overweave.core.findings import Finding, error, note, warning
+from overweave.core.ip import without_port
 from overweave.core.model import VXLAN_PORT
 from overweave.core.names import SWARM_NAMES, fits_swarm
 from overweave.core.printable import one_line
@@ -21,6 +22,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.known import NeededSubnet
 from overweave.remote.facts.swarm.nodes import ERROR, LOCKED
+from overweave.remote.steps import some
 
 ATTACHABLE = (1, 13)
 WITH_POOL, WITH_PORT = (18, 9), (19, 3)
@@ -119,12 +121,19 @@ def membership(facts: FleetFacts) -> Iterator[Finding]:
                 yield error("swarm.other", seen, fix=how_to_leave(host), host=host.name)
     # An engine that is down may be a manager, and starts first.
     elif peers and all(engine.running for engine in facts.engines.values()):
-        names = ", ".join(host.name for host in peers)
-        managers = ", ".join(sorted({remote for host in peers for remote in host.member.remotes}))
+        names = some(host.name for host in peers)
+        remotes = {remote for host in peers for remote in host.member.remotes}
+        named = {host.member.address for host in peers}
+        others = ", ".join(sorted(remote for remote in remotes if without_port(remote) not in named))
         seen = (
             f"no host can join the swarm of {names}: none of the hosts given is a manager that has a leader"
         )
-        fix = f"name its managers, too: {managers}" if managers else "see `docker info` there"
+        if others:
+            fix = f"name its managers, too: {others}"
+        elif remotes:
+            fix = "its managers may be electing one: run this again, and `fab doctor` if it stays so"
+        else:
+            fix = "see `docker info` there"
         yield error("swarm.leader", seen, fix=fix)
 
 
