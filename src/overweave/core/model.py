@@ -30,6 +30,9 @@ SPEC_LABEL = "io.overweave.spec"
 ANCHOR_LABEL = "io.overweave.anchor"
 """Labels of Overweave's containers: the run of a probe, the digest of the spec, and the network of an anchor.
 Names can't identify them, because the next inventory may call the host something else."""
+ANCHOR_PREFIX = "overweave-anchor-"
+OWN_PREFIXES = (ANCHOR_PREFIX, "overweave-probe-")
+"""They mark the endpoints of our own containers, since an endpoint has a name but no labels."""
 OVERHEAD_LABEL = "io.overweave.overhead"
 """Of a routed network: the bytes that its MTU leaves for VXLAN."""
 OWN_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL})

@@ -16,7 +16,15 @@ from collections.abc import Iterable
 from typing import Any
 
 from overweave.core.declared_networks import LABEL
-from overweave.core.model import ANCHOR_LABEL, OWN_IMAGE, OWN_LOG, SPEC_LABEL, Fleet, spec_digest
+from overweave.core.model import (
+    ANCHOR_LABEL,
+    ANCHOR_PREFIX,
+    OWN_IMAGE,
+    OWN_LOG,
+    SPEC_LABEL,
+    Fleet,
+    spec_digest,
+)
 from overweave.core.names import container_name, valid_name
 from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Container, Engine
@@ -27,13 +35,12 @@ from overweave.remote.steps import RemoveContainer, RunContainer, some
 from .backend import backend_of
 from .images import probe_image
 
-PREFIX = "overweave-anchor-"
 FOREVER = 2**31 - 1
 """Seconds. Not every `sleep` knows "infinity"."""
 
 
 def name(fleet: Fleet, host: str) -> str:
-    return container_name(f"{PREFIX}{fleet.network.name}", host)
+    return container_name(f"{ANCHOR_PREFIX}{fleet.network.name}", host)
 
 
 def spec(fleet: Fleet, host: HostFacts) -> dict[str, Any]:

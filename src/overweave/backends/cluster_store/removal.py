@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from overweave.core.errors import EngineError, Refused, refuse
 from overweave.core.findings import refusals
-from overweave.core.model import Host
+from overweave.core.model import OWN_PREFIXES, Host
 from overweave.core.protocols import EngineReader
 from overweave.core.waiting import holds_within
 from overweave.overlay import occupied
@@ -171,9 +171,6 @@ def _await_silence(session: Session, live: Live, name: str, address: str) -> Non
         )
 
 
-OURS = ("overweave-anchor-", "overweave-probe-")
-
-
 def unreached(facts: FleetFacts, plan: Plan, ask: Callable[[str], EngineReader]) -> list[Refused]:
     """Refuses for containers that only the cluster store knows: an engine that died did not remove its
     records. ``ask`` gives the engine of a host."""
@@ -191,7 +188,7 @@ def unreached(facts: FleetFacts, plan: Plan, ask: Callable[[str], EngineReader])
     except EngineError:
         return []
     here = {c.name for host in facts.hosts.values() for c in host.containers}
-    left = sorted(container for container in elsewhere - here if not container.startswith(OURS))
+    left = sorted(container for container in elsewhere - here if not container.startswith(OWN_PREFIXES))
     if not left:
         return []
     return [

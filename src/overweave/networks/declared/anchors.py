@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from overweave.core.declared_networks import LABEL, WantedNetwork
 from overweave.core.errors import Refused
-from overweave.core.model import ANCHOR_LABEL
+from overweave.core.model import ANCHOR_LABEL, ANCHOR_PREFIX
 from overweave.overlay import anchor
 from overweave.overlay.backend import backend_of
 from overweave.overlay.images import provide_images
@@ -91,12 +91,12 @@ def harmed(networks: NetworkChanges) -> tuple[str, ...]:
 def refuse_unnamed_hosts(
     plan: Plan, facts: FleetFacts, on_hosts: Mapping[str, HostNetworks]
 ) -> Iterator[Refused]:
-    """A network that is removed under a running anchor leaves its VXLAN interface on that host."""
+    """The plan can't remove their anchors, which would go on running without a network."""
     for step in (step for step in plan.steps if isinstance(step, RemoveNetwork)):
         named = {anchor.name(facts.fleet.with_network(step.name), host) for host in facts.fleet.names}
         named |= {c.name for host in facts.hosts.values() for c in host.containers}
         names = {name for name, _ in _endpoints(step.name, on_hosts)} - named
-        if others := sorted(name for name in names if name.startswith(anchor.PREFIX)):
+        if others := sorted(name for name in names if name.startswith(ANCHOR_PREFIX)):
             yield Refused(
                 f"network {step.name} can't be removed: hosts that were not named have {some(others)} on it",
                 hint="name all hosts; `fab remove-host HOST --dead` removes one that is gone for good",

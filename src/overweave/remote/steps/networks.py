@@ -10,7 +10,7 @@ from typing import Any
 
 from overweave.core.errors import DeadlineExceeded, EngineError, StoreError
 from overweave.core.frozen import frozen
-from overweave.core.model import MTU_OPTION, ROUTED_LABEL
+from overweave.core.model import MTU_OPTION, OWN_PREFIXES, ROUTED_LABEL
 from overweave.core.printable import visible
 from overweave.core.protocols import Engine, Json, unless_gone
 from overweave.core.store_protocols import KeyValue
@@ -154,4 +154,4 @@ def _leftover_endpoints(engine: Engine, network: Json) -> list[str]:
     names = [
         str(endpoint.get("Name")) for key, endpoint in containers.items() if str(key).startswith(NONE_HERE)
     ]
-    return [name for name in names if name.startswith(("overweave-anchor-", "overweave-probe-"))]
+    return [name for name in names if name.startswith(OWN_PREFIXES)]
