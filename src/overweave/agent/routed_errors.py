@@ -1,6 +1,6 @@
 """The errors that the agent of a routed network has now, by the part of it that has them.
 
-Any thread may report. The keeper writes them into the agent's state, where `doctor` and the monitor read them.
+Any thread may report. The keeper writes them into the state, where `doctor` and the monitor read them.
 """
 
 from __future__ import annotations
