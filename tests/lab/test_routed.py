@@ -71,7 +71,7 @@ def test_names_follow_the_containers_of_all_hosts(fleet):
     for host in ("host2", "host3"):
         resolves(fleet, host, "t-web", [v4])
         names = ("T-WEB", "shop", "t-web.overweave", "example.com.overweave", "example.com", "t-none")
-        assert look_up(fleet, host, *names) == [[v4], [v4], [v4], [v4], [OUTSIDE], []]
+        assert look_up(fleet, host, *names) == [[v4], [v4], [v4], [v4], [v4], []]
         assert look_up(fleet, host, "t-web", kind=AAAA) == [[v6]]
         assert (
             look_up(fleet, host, *(ip_address(one).reverse_pointer for one in (v4, v6)), kind=PTR)
@@ -83,7 +83,8 @@ def test_names_follow_the_containers_of_all_hosts(fleet):
     resolves(fleet, "host3", "t-web", [])
     swarms.run(fleet, "host3", "t-late", "")
     fleet.do("host3", "docker network connect --alias shop overweave t-late")
-    resolves(fleet, "host2", "shop", [v4, address(fleet, "host3", "t-late")])
+    for host in FLEET:
+        resolves(fleet, host, "shop", [v4, address(fleet, "host3", "t-late")])
     fleet.do("host1", "docker kill t-new")
     resolves(fleet, "host2", "t-new", [])
 
@@ -185,10 +186,5 @@ def test_no_write_is_lost_while_agents_die_rules_go_and_a_host_comes(fleet):
         assert "12 of 12 directed pairs green" in fleet.fab("add-host", "host4", "--yes").ok().out
         assert GREEN in fleet.fab("remove-host", "host4", "--yes").ok().out
         counter.wait()
-        # A client that connects anew needs the name, which nobody serves while the agent is dead.
         assert counter.figures(since, of="kept").unanswered == 0
-        # Names fail until the agent has written this again.
-        for name in FLEET:
-            fleet.do(name, "nft delete table inet overweave_names")
-        counter.wait()
         assert counter.figures(since).lost == 0

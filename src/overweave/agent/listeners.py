@@ -44,9 +44,12 @@ def listener(message: bytes) -> tuple[str, int] | None:
     return None if any(address) or struct.pack("HHB", 5, SKV6ONLY, 1) in message[MESSAGE:] else (ANY, port)
 
 
-def dump_sockets(sock: socket.socket, family: int, protocol: int, states: Iterable[int]) -> Iterator[bytes]:
-    """The inet_diag_msg of each. Raises `OSError`."""
-    request = struct.pack("=BB2xI48x", family, protocol, sum(1 << state for state in states))
+def dump_sockets(
+    sock: socket.socket, family: int, protocol: int, states: Iterable[int], port: int = 0
+) -> Iterator[bytes]:
+    """Yield the inet_diag_msg of each socket, or of those with a local ``port``. Raises `OSError`."""
+    request = struct.pack("=BB2xI", family, protocol, sum(1 << state for state in states))
+    request += struct.pack("!H46x", port)
     # A kernel may lack IPv6, or the module for the protocol.
     with contextlib.suppress(FileNotFoundError):
         yield from ask(sock, SOCK_DIAG_BY_FAMILY, request, DUMP)

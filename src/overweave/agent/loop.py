@@ -34,6 +34,12 @@ class Loop:
         """Call ``action`` whenever the socket has data or an error; None ends that."""
         self._watch(sock.fileno(), select.POLLIN, action)
 
+    def pause(self, sock: socket.socket, seconds: float) -> None:
+        """Leave a readable socket alone for a while."""
+        action = self._actions[sock.fileno()][select.POLLIN]
+        self.on_readable(sock, None)
+        self.after(seconds, lambda: self.on_readable(sock, action) if sock.fileno() >= 0 else None)
+
     def on_writable(self, sock: socket.socket, action: Action | None) -> None:
         self._watch(sock.fileno(), select.POLLOUT, action)
 

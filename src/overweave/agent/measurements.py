@@ -30,7 +30,7 @@ from .records import (
     Target,
     is_ip,
 )
-from .sender import REPLY, Answer, Probe, send
+from .sender import RCODES, REPLY, Answer, Probe, send
 from .syn_probe import CLOSED, OPEN
 
 if TYPE_CHECKING:
@@ -131,6 +131,12 @@ def resolve(source: Endpoint, resolvers: Sequence[str], target: Endpoint, stale:
     # Containers on many hosts may share a name, and a datagram has room for only 30 addresses.
     if target.address in answer.addresses or (answer.truncated and answer.addresses):
         return Outcome(LOOKUP)
+    if answer.addresses and "/" in target.network_id:
+        # A routed network, whose id is its range, leaves out a replica that is unhealthy or stopping. Its
+        # resolver then still has the reverse name of that address, which it would else not know.
+        reverse_name = ipaddress.ip_address(target.address).reverse_pointer
+        if (yield from _look_up(source.namespace, private, reverse_name))[1].error == RCODES[0]:
+            return Outcome(LOOKUP)
     if answer.addresses:
         return Outcome(LOOKUP, f"{target.name} resolves to {answer.addresses[0]}, not to {target.address}")
     why = "" if RESOLVER[0] in resolvers else f": its resolv.conf lacks Docker's resolver {RESOLVER[0]}"

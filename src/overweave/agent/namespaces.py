@@ -23,14 +23,14 @@ def inside(path: str) -> Iterator[None]:
         yield
         return
     with open(path, "rb", 0) as namespace, _returning():
-        _system_call("setns")(namespace.fileno(), CLONE_NEWNET)
+        system_call("setns")(namespace.fileno(), CLONE_NEWNET)
         yield
 
 
 def create() -> str:
     """The path of a new network namespace. It has no name, so it ends with the program. Raises `OSError`."""
     with _returning():
-        _system_call("unshare")(CLONE_NEWNET)
+        system_call("unshare")(CLONE_NEWNET)
         return f"/proc/{os.getpid()}/fd/{os.open(CURRENT, os.O_RDONLY)}"
 
 
@@ -40,11 +40,12 @@ def _returning() -> Iterator[None]:
         try:
             yield
         finally:
-            _system_call("setns")(home.fileno(), CLONE_NEWNET)
+            system_call("setns")(home.fileno(), CLONE_NEWNET)
 
 
 @functools.lru_cache(maxsize=None)
-def _system_call(name: str) -> Callable[..., None]:
+def system_call(name: str) -> Callable[..., None]:
+    """Return a function of the C library that raises `OSError` where it would not return 0."""
     if native := getattr(os, name, None):
         return native  # type: ignore[no-any-return]
     # Before Python 3.12. It is slow to load, and Debian's python3-minimal lacks it.
@@ -54,7 +55,7 @@ def _system_call(name: str) -> Callable[..., None]:
         raise OSError("this Python lacks ctypes") from None
     function = getattr(ctypes.CDLL(None, use_errno=True), name)
 
-    def call(*arguments: int) -> None:
+    def call(*arguments: int | bytes) -> None:
         if function(*arguments):
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 NETFILTER, NFTABLES, NFTABLES_GROUP = 12, 10, 1 << 6
-REQUEST, ACK, DUMP = 1, 4, 0x300
+REQUEST, ACK, DUMP, CREATE = 1, 4, 0x300, 0x400
 ERROR, DONE, BEGIN, END = 2, 3, 16, 17
 HEADER = struct.Struct("=IHH8x")
 NESTED, INET = 0x8000, 1
@@ -39,7 +39,7 @@ def attributes(data: bytes) -> dict[int, bytes]:
     return found
 
 
-def _messages(data: bytes) -> Iterator[tuple[int, bytes]]:
+def split_messages(data: bytes) -> Iterator[tuple[int, bytes]]:
     at = 0
     while at + HEADER.size <= len(data):
         size, kind, _ = HEADER.unpack_from(data, at)
@@ -59,12 +59,14 @@ def set_named(table: str, name: str) -> bytes:
     return struct.pack("B3x", INET) + names
 
 
-def change_nftables(kind: int, body: bytes) -> None:
-    """A transaction of one message. Raises `OSError`."""
+def change_nftables(*changes: tuple[int, bytes, int]) -> None:
+    """Make changes in one transaction. Each has its kind, its body and its flags. Raises `OSError`."""
     begin, end = (_message(mark, struct.pack("!2xH", NFTABLES), 0) for mark in (BEGIN, END))
     with open_socket(NETFILTER) as sock:
-        sock.send(begin + _message(NFTABLES << 8 | kind, body, ACK) + end)
-        list(_answer(sock))
+        messages = (_message(NFTABLES << 8 | kind, body, flags | ACK) for kind, body, flags in changes)
+        sock.send(begin + b"".join(messages) + end)
+        for _ in changes:
+            list(_answer(sock))
 
 
 def _message(kind: int, body: bytes, flags: int) -> bytes:
@@ -73,7 +75,7 @@ def _message(kind: int, body: bytes, flags: int) -> bytes:
 
 def _answer(sock: socket.socket) -> Iterator[bytes]:
     while True:
-        for its_kind, message in _messages(sock.recv(1 << 16)):
+        for its_kind, message in split_messages(sock.recv(1 << 16)):
             if its_kind not in (ERROR, DONE):
                 yield message
             elif code := -struct.unpack_from("=i", message)[0]:
@@ -93,4 +95,4 @@ def has_news(sock: socket.socket, matters: Callable[[int, bytes], bool] = lambda
                 return news
             news = True
         else:
-            news = news or any(matters(*message) for message in _messages(data))
+            news = news or any(matters(*message) for message in split_messages(data))

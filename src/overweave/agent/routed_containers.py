@@ -5,49 +5,72 @@ from __future__ import annotations
 import contextlib
 import os
 import select
+import signal
+import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from .dns_server import encode_name
 from .engine import Engine, EngineError
 from .policy import terms_of
-from .records import is_ip
-from .routed_names import Container, usable
-from .routed_ports import namespace_of, ports
+from .records import is_ip, parse
+from .routed_names import Container, select_valid_names
+from .routed_ports import find_namespace_id, ports
 
 if TYPE_CHECKING:
     import socket
     from collections.abc import Callable, Iterator
 
-EVENTS = '/events?filters={"event":["start","die","rename","connect","disconnect"]}'
+ACTIONS = ("start", "kill", "die", "rename", "connect", "disconnect", "health_status", "pause", "unpause")
+EVENTS = "/events?filters={%22event%22:[" + ",".join(f"%22{action}%22" for action in ACTIONS) + "]}"
 ENGINE_SECONDS = 10
 AGAIN_SECONDS, DOWN_SECONDS, IDLE_SECONDS = 0.15, 0.5, 30
 """Until the next listing: after an event, which an engine may send before it lists the change; while the
 engine is down; and else."""
+STOP_SECONDS = 60
+"""A container that outlives its stop signal by this and its own timeout is not stopping after all."""
+
+
+class LocalState(NamedTuple):
+    """This host's ``containers`` on the network, and the names on the other networks that those are on."""
+
+    containers: list[Container]
+    other_names: dict[str, frozenset[bytes]]
 
 
 class _Running(NamedTuple):
-    """``ends`` is readable when the process has ended, up to a second before the engine says so. It is -1
-    before Python 3.9 and Linux 5.3."""
+    """``container`` is None for one that only shares another network with ours. ``ends`` is readable when
+    the process has ended, up to a second before the engine says so. It is -1 before Python 3.9 and Linux
+    5.3."""
 
-    container: Container
+    container: Container | None
+    other_names: dict[str, frozenset[bytes]]
     pid: int
     ends: int
+    has_health_check: bool
+    stop_signal: int
+    stop_seconds: int
 
 
 class Follower:
     """Containers that outlive their engine, as with live-restore, keep their names."""
 
-    def __init__(self, network: str, tell: Callable[[list[Container]], None]) -> None:
+    def __init__(self, network: str, tell: Callable[[LocalState], None]) -> None:
         self._network, self._tell = network, tell
         self._engine = Engine(ENGINE_SECONDS)
+        # A key has the container's id, and all else that needs a new inspection when it changes.
         self._known: dict[tuple[str, ...], _Running | None] = {}
-        self._told: list[Container] | None = None
+        self._healthy: set[str] = set()
+        self._stopping_until: dict[int, float] = {}
+        self._networks: dict[str, Any] = {}
+        self._unread = b""
+        self._told: LocalState | None = None
 
     def run(self) -> None:
         events: socket.socket | None = None
         changed = True
         while True:
             try:
-                events = events or self._engine.stream(EVENTS.replace('"', "%22"))
+                events = events or self._engine.stream(EVENTS)
                 self._list()
             except (EngineError, LookupError, TypeError, AttributeError):
                 if events:
@@ -57,7 +80,7 @@ class Follower:
             seconds = DOWN_SECONDS if not events else AGAIN_SECONDS if changed else IDLE_SECONDS
             ready = self._wait(events, seconds)
             changed = bool(ready)
-            if events and events.fileno() in ready and not _drained(events):
+            if events and events.fileno() in ready and not self._read_events(events):
                 events.close()
                 events = None
             for key, one in self._known.items():
@@ -75,10 +98,41 @@ class Follower:
                 poll.register(descriptor, select.POLLIN)
         return {descriptor for descriptor, _ in poll.poll(1000 * seconds)}
 
+    def _read_events(self, events: socket.socket) -> bool:
+        """Note the containers that were told to stop, and say whether the stream goes on. The next listing
+        shows all other changes."""
+        try:
+            chunk = events.recv(1 << 20)
+        except OSError:
+            chunk = b""
+        *lines, self._unread = (self._unread + chunk).split(b"\n")
+        for line in (line for line in lines if b'"kill"' in line):
+            with contextlib.suppress(ValueError, LookupError, TypeError):
+                actor = parse(line)["Actor"]
+                self._note_signal(actor["ID"], int(actor["Attributes"]["signal"]))
+        return bool(chunk)
+
+    def _note_signal(self, container_id: str, number: int) -> None:
+        now = time.monotonic()
+        self._stopping_until = {pid: until for pid, until in self._stopping_until.items() if until > now}
+        for key, one in self._known.items():
+            if one and key[0] == container_id and number in (one.stop_signal, signal.SIGKILL):
+                self._stopping_until[one.pid] = now + one.stop_seconds
+
     def _announce(self) -> None:
-        if (running := sorted(one.container for one in self._known.values() if one)) != self._told:
-            self._told = running
-            self._tell(running)
+        containers: list[Container] = []
+        other_names: dict[str, frozenset[bytes]] = {}
+        now = time.monotonic()
+        for key, one in self._known.items():
+            if one and one.container:
+                is_healthy = key[0] in self._healthy or not one.has_health_check
+                is_ready = is_healthy and self._stopping_until.get(one.pid, 0) < now
+                containers.append(one.container._replace(is_ready=is_ready))
+            for network, names in one.other_names.items() if one else ():
+                other_names[network] = other_names.get(network, frozenset()) | names
+        if (state := LocalState(sorted(containers), other_names)) != self._told:
+            self._told = state
+            self._tell(state)
 
     def _forget(self, key: tuple[str, ...]) -> None:
         """The key stays while the engine still lists it."""
@@ -87,35 +141,98 @@ class Follower:
             os.close(one.ends)
 
     def _list(self) -> None:
-        keys = set()
-        for listed in self._engine.get("/containers/json"):
-            endpoint = ((listed.get("NetworkSettings") or {}).get("Networks") or {}).get(self._network)
-            if endpoint and endpoint["EndpointID"]:
-                keys.add((listed["Id"], endpoint["EndpointID"], *listed["Names"]))
+        listed = [(one, _find_endpoints(one)) for one in self._engine.get("/containers/json")]
+        self._healthy = {one["Id"] for one, _ in listed if "(healthy)" in one["Status"]}
+        shared = {network for _, endpoints in listed if self._network in endpoints for network in endpoints}
+        keys = {
+            (one["Id"], *sorted(endpoint["EndpointID"] for endpoint in endpoints.values()), *one["Names"])
+            for one, endpoints in listed
+            if not shared.isdisjoint(endpoints)
+        }
         new = {key: self._engine.get(f"/containers/{key[0]}/json") for key in keys - self._known.keys()}
-        of_bridge = {}
+        port_names = {}
         with contextlib.suppress(OSError):
-            of_bridge = ports() if new else {}
+            port_names = ports() if new else {}
         for key, raw in new.items():
-            self._known[key] = self._running(raw, of_bridge)
+            self._known[key] = self._describe(raw, port_names) if raw and raw["State"]["Pid"] else None
         for key in self._known.keys() - keys:
             self._forget(key)
             del self._known[key]
+        if len(self._networks) > 2 * len(shared) + 100:
+            self._networks.clear()
 
-    def _running(self, raw: Any, of_bridge: dict[bytes, str]) -> _Running | None:
-        endpoint = raw and raw["NetworkSettings"]["Networks"].get(self._network)
-        if not (endpoint and endpoint["IPAddress"] and (pid := raw["State"]["Pid"])):
-            return None
-        addresses = tuple(filter(None, (endpoint["IPAddress"], endpoint.get("GlobalIPv6Address"))))
-        others = (*(endpoint.get("Aliases") or ()), *(endpoint.get("DNSNames") or ()), raw["Id"][:12])
-        name, ends, port = raw["Name"].lstrip("/"), -1, ""
-        terms = tuple(sorted(terms_of(name, raw["Config"]["Labels"] or {})))
-        with contextlib.suppress(OSError):
-            port = of_bridge.get(namespace_of(pid), "")
+    def _describe(self, raw: Any, port_names: dict[bytes, str]) -> _Running:
+        pid, config, endpoints = raw["State"]["Pid"], raw["Config"], _find_endpoints(raw)
+        container, ends = None, -1
+        if (endpoint := endpoints.get(self._network)) and endpoint["IPAddress"]:
+            port = ""
+            with contextlib.suppress(OSError):
+                port = port_names.get(find_namespace_id(pid=pid), "")
+            networks = self._sort_networks(endpoints)
+            container = Container(
+                tuple(filter(None, (endpoint["IPAddress"], endpoint.get("GlobalIPv6Address")))),
+                _list_names(raw, endpoint),
+                tuple(sorted(terms_of(raw["Name"].lstrip("/"), config["Labels"] or {}))),
+                port,
+                tuple(_published(raw["NetworkSettings"]["Ports"] or {})),
+                networks=networks,
+                links=tuple(link for name in networks for link in _parse_links(name, endpoints[name])),
+            )
+        other_names = {
+            network: frozenset(map(encode_name, _list_names(raw, endpoint)))
+            for network, endpoint in endpoints.items()
+            if network != self._network
+        }
         with contextlib.suppress(OSError, AttributeError):
             ends = os.pidfd_open(pid)
-        published = tuple(_published(raw["NetworkSettings"]["Ports"] or {}))
-        return _Running(Container(addresses, usable((name, *others)), terms, port, published), pid, ends)
+        stop_signal = parse_signal(config.get("StopSignal") or "TERM")
+        stop_seconds = STOP_SECONDS + (config.get("StopTimeout") or 0)
+        has_check = bool(raw["State"].get("Health"))
+        return _Running(container, other_names, pid, ends, has_check, stop_signal, stop_seconds)
+
+    def _sort_networks(self, endpoints: dict[str, Any]) -> tuple[str, ...]:
+        """Sort a container's networks as the engine does for names: a swarm's first, then by priority, those
+        that are not internal, those with both address families, and by name."""
+
+        def rank(name: str) -> tuple[bool, int, bool, bool, str]:
+            endpoint = endpoints[name]
+            if (key := endpoint["NetworkID"]) not in self._networks:
+                raw = self._engine.get(f"/networks/{key}") or {}
+                self._networks[key] = raw.get("Scope") == "swarm", bool(raw.get("Internal"))
+            is_swarms, is_internal = self._networks[key]
+            is_dual = bool(endpoint.get("Gateway") and endpoint.get("IPv6Gateway"))
+            return not is_swarms, -(endpoint.get("GwPriority") or 0), is_internal, not is_dual, name
+
+        return tuple(sorted(endpoints, key=rank) if len(endpoints) > 1 else endpoints)
+
+
+def parse_signal(text: str) -> int:
+    """Return the number of a signal as Docker writes it, such as SIGQUIT, quit, 3 or SIGRTMIN+3; else 0."""
+    name = text.upper()[3:] if text.upper().startswith("SIG") else text.upper()
+    base, offset = (name[:5], name[5:]) if name.startswith("RT") else (name, "")
+    try:
+        return int(name) if name.isdigit() else signal.Signals[f"SIG{base}"] + int(offset or 0)
+    except (KeyError, ValueError):
+        return 0
+
+
+def _find_endpoints(container: Any) -> dict[str, Any]:
+    """Return a container's endpoints by network, but for the default bridge, which has no names."""
+    networks = (container.get("NetworkSettings") or {}).get("Networks") or {}
+    return {name: one for name, one in networks.items() if one["EndpointID"] and name != "bridge"}
+
+
+def _list_names(container: Any, endpoint: Any) -> tuple[str, ...]:
+    aliases = (*(endpoint.get("Aliases") or ()), *(endpoint.get("DNSNames") or ()))
+    return select_valid_names((container["Name"].lstrip("/"), *aliases, container["Id"][:12]))
+
+
+def _parse_links(network: str, endpoint: Any) -> Iterator[tuple[str, str, str]]:
+    """Yield alias, network and name of each link. The engine writes NAME:ALIAS or /NAME:/OWN/ALIAS."""
+    for link in endpoint.get("Links") or ():
+        names = select_valid_names(part.rpartition("/")[2] for part in link.split(":"))
+        if len(names) == 2:
+            yield names[1], network, names[0]
 
 
 def _published(ports_inside: dict[str, Any]) -> Iterator[tuple[str, str, int, int]]:
@@ -127,11 +244,3 @@ def _published(ports_inside: dict[str, Any]) -> Iterator[tuple[str, str, int, in
                     binding["HostIp"] if is_ip(binding["HostIp"]) and binding["HostIp"].strip("0.:") else ""
                 )
                 yield protocol, address, int(binding["HostPort"]), int(inner)
-
-
-def _drained(events: socket.socket) -> bool:
-    """Whether the stream goes on. Any event is a reason to list, so none is read."""
-    try:
-        return bool(events.recv(1 << 20))
-    except OSError:
-        return False

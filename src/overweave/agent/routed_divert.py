@@ -1,7 +1,6 @@
-"""Has nftables divert DNS questions for known names to the agent, and no others.
+"""Has nftables divert the host's own DNS queries for known names to the agent.
 
-From Docker 28 on, an engine asks the host's resolver from the host's namespace, so no setting of a network
-could lead it here. Other questions never depend on the agent.
+The host's other queries never depend on the agent. Containers don't need this: see `routed_redirect`.
 
 A rule for each length of a name looks its parts up in sets, 16 bytes at a time, so the number of names does
 not matter. A name that is made up of parts of others is diverted, too, and gets "no such name".
@@ -12,10 +11,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from .commands import run
+from .dns_server import AAAA, PTR, A
 from .netlink import NESTED, attribute, change_nftables, set_named
-from .routed_config import BRIDGE, DNS_PORT, MARK, NAMES_TABLE, Config
+from .routed_config import DNS_PORT, MARK, NAMES_TABLE, Config
 from .routed_guard import chain, replacing
-from .routed_names import AAAA, LONGEST_NAME, PTR, A
+from .routed_names import LONGEST_HOST_NAME
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -49,7 +49,7 @@ def table(config: Config) -> str:
     sets = [f"set part{size} {{ typeof @th,{NAME_BIT},{8 * size}; }}" for size in range(1, PART + 1)]
     sets += [f"set kinds {{ typeof @th,{NAME_BIT},24; elements = {{ {A}, {AAAA}, {PTR} }}; }}"]
     # A recursive resolver's own questions don't ask for recursion, and may be for a top-level domain.
-    questions = f"udp dport 53 @th,{FLAGS_BIT},8 & 0xf9 == 1 jump known"
+    questions = f"udp dport 53 meta mark & {MARK:#x} == 0 @th,{FLAGS_BIT},8 & 0xf9 == 1 jump known"
     truncated, divert = [], []
     for ip, family, server in zip(("ip", "ip6"), ("ipv4", "ipv6"), servers(config)):
         sets += [f"set large_{ip} {{ type {family}_addr; flags dynamic,timeout; timeout {TCP_SECONDS}s; }}"]
@@ -60,12 +60,10 @@ def table(config: Config) -> str:
             f"tcp dport 53 {ip} saddr @large_{ip} meta mark & {MARK:#x} == 0 {to}",
         ]
     chains = [
-        chain("known", [_rule(length) for length in range(2, LONGEST_NAME + 1)]),
+        chain("known", [_rule(length) for length in range(2, LONGEST_HOST_NAME + 1)]),
         chain("divert", divert),
         chain("of_host", [questions, *truncated], "filter hook output priority -300"),
-        chain("of_bridge", [f'iifname "{BRIDGE}" {questions}'], "filter hook prerouting priority -300"),
         chain("nat_of_host", ["jump divert"], "nat hook output priority -101"),
-        chain("nat_of_bridge", [f'iifname "{BRIDGE}" jump divert'], "nat hook prerouting priority -101"),
     ]
     return replacing(NAMES_TABLE, [*sets, *chains])
 
@@ -99,7 +97,7 @@ def update(installed: set[bytes], parts: set[bytes]) -> None:
     for kind, changed in ((NEW_ELEMENTS, parts - installed), (DELETE_ELEMENTS, installed - parts)):
         for size, its in _by_size(changed).items():
             for first in range(0, len(its), AT_ONCE):
-                change_nftables(kind, _elements(f"part{size}", its[first : first + AT_ONCE]))
+                change_nftables((kind, _elements(f"part{size}", its[first : first + AT_ONCE]), 0))
 
 
 def _elements(name: str, keys: Iterable[bytes]) -> bytes:

@@ -1,91 +1,141 @@
-"""Answers the DNS questions that nftables diverts to this host's agent."""
+"""Answers the DNS queries of a routed network's containers, and passes the rest on to the engine.
+
+A UDP query that is not ours is sent again with the client's own address, past the redirect. The engine then
+answers the client directly. So the agent keeps no state for it, and can't lose it by a restart.
+"""
 
 from __future__ import annotations
 
-import contextlib
-import itertools
 import socket
 import struct
-import threading
 from functools import partial
 from typing import TYPE_CHECKING
 
+from .dns import RESOLVER
+from .dns_server import (
+    TCP_BYTES,
+    UDP_BYTES,
+    Threads,
+    build_answer,
+    forward_query,
+    parse_question,
+    serve_stream,
+)
 from .loop import BURST, Loop
-from .routed_config import MARK
-from .routed_names import TCP_BYTES, answer, parse_question
-from .sockets import family_of, received
+from .packets import UDP_HEADER
+from .routed_names import Container, Directory
+from .sockets import enlarge_buffer
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-    from io import BufferedReader
+    from collections.abc import Callable, Iterable
 
-    LookUp = Callable[[bytes], Sequence[tuple[int, bytes]]]
-
-SO_ORIGINAL_DST = 80
-MOST_CLIENTS, CLIENT_SECONDS = 32, 5
-
-
-class Resolver:
-    def __init__(self, loop: Loop, look_up: LookUp) -> None:
-        self._loop, self._look_up = loop, look_up
-        self._free = threading.BoundedSemaphore(MOST_CLIENTS)
-
-    def serve(self, sock: socket.socket) -> None:
-        sock.setblocking(False)
-        self._loop.on_readable(
-            sock, partial(self._datagrams if sock.type == socket.SOCK_DGRAM else self._accept, sock)
-        )
-
-    def _datagrams(self, sock: socket.socket) -> None:
-        for message, client in itertools.islice(received(sock, 4096), BURST):
-            if question := parse_question(message):
-                with contextlib.suppress(OSError):
-                    sock.sendto(answer(question, self._look_up(question.name), question.room), client)
-
-    def _accept(self, sock: socket.socket) -> None:
-        with contextlib.suppress(OSError):
-            client = sock.accept()[0]
-            if self._free.acquire(blocking=False):
-                threading.Thread(target=self._talk, args=(client,), daemon=True).start()
-            else:
-                client.close()
-
-    def _talk(self, client: socket.socket) -> None:
-        """A connection is diverted before its question is known, so others go on to their own server."""
-        try:
-            with contextlib.suppress(OSError), client, client.makefile("rb") as stream:
-                client.settimeout(CLIENT_SECONDS)
-                while message := _read(stream):
-                    question = parse_question(message)
-                    if question and (records := self._look_up(question.name)):
-                        _write(client, answer(question, records, TCP_BYTES))
-                    else:
-                        _write(client, _forward(client, message))
-        finally:
-            self._free.release()
+RESOLVER_ADDRESS = socket.inet_aton(RESOLVER[0])
+HEADERS = struct.Struct("!B7xBB2x4s4sHHH2x")
+"""Of IPv4 and UDP. The kernel fills in the length and the checksum of the first; the second needs none."""
+VERSION_AND_LENGTH, HOPS = 0x45, 64
+DESCRIPTION_SECONDS = 1.5
+"""So long, a container's first query waits for the engine to report its links and its other networks."""
 
 
-def _read(stream: BufferedReader) -> bytes:
-    return stream.read(int.from_bytes(stream.read(2), "big"))
+class _Client:
+    """A container's sockets. Until it ``is_served``, its queries wait in them."""
+
+    def __init__(self, port: str, udp: socket.socket, tcp: socket.socket, raw: socket.socket) -> None:
+        self.port, self.udp, self.tcp, self.raw = port, udp, tcp, raw
+        self.is_served = self.is_overdue = False
 
 
-def _write(sock: socket.socket, message: bytes) -> None:
-    sock.sendall(struct.pack("!H", len(message)) + message)
+class ContainerResolver:
+    def __init__(
+        self, loop: Loop, directory: Directory, threads: Threads, open_stream: Callable[[str], socket.socket]
+    ) -> None:
+        """``open_stream`` opens a TCP socket in the container at a port of the bridge."""
+        self._loop, self._directory, self._threads, self._open_stream = loop, directory, threads, open_stream
+        self._clients: dict[str, _Client] = {}
+        self._containers: dict[str, Container] = {}
+        self._undescribed = Container((), (), networks=tuple(directory.zones))
+        self._has_started = False
+
+    def attach(self, port: str, udp: socket.socket, tcp: socket.socket, raw: socket.socket) -> None:
+        self._clients[port] = client = _Client(port, udp, tcp, raw)
+        enlarge_buffer(udp)
+        for sock in (udp, tcp, raw):
+            sock.setblocking(False)
+        for sock in (udp, tcp):
+            self._loop.on_readable(sock, partial(self._hold, client, sock))
+        self._serve_if_ready(client)
+
+    def detach(self, port: str) -> None:
+        client = self._clients.pop(port)
+        for sock in (client.udp, client.tcp, client.raw):
+            self._loop.close(sock)
+
+    def describe(self, containers: Iterable[Container]) -> None:
+        """Take what the engine says of this host's containers."""
+        # One that has left the list keeps its description until its sockets are gone.
+        kept = {port: one for port, one in self._containers.items() if port in self._clients}
+        self._containers = {**kept, **{one.port: one for one in containers}}
+        for client in self._clients.values():
+            self._serve_if_ready(client)
+
+    def start(self) -> None:
+        """Begin to answer. Call it when the names of the other hosts are known."""
+        self._has_started = True
+        self.describe(())
+
+    def _hold(self, client: _Client, sock: socket.socket) -> None:
+        self._loop.on_readable(sock, None)
+        self._loop.after(DESCRIPTION_SECONDS, partial(self._end_hold, client))
+
+    def _end_hold(self, client: _Client) -> None:
+        client.is_overdue = True
+        if self._clients.get(client.port) is client:
+            self._serve_if_ready(client)
+
+    def _serve_if_ready(self, client: _Client) -> None:
+        if (
+            self._has_started
+            and not client.is_served
+            and (client.is_overdue or client.port in self._containers)
+        ):
+            client.is_served = True
+            self._loop.on_readable(client.udp, partial(self._answer_datagrams, client))
+            accept = partial(self._accept, client)
+            self._loop.on_readable(client.tcp, partial(self._threads.start_next, client.tcp, accept))
+
+    def _answer_datagrams(self, client: _Client) -> None:
+        asker = self._containers.get(client.port, self._undescribed)
+        for _ in range(BURST):
+            try:
+                query, control, _, sender = client.udp.recvmsg(UDP_BYTES, 64)
+                address, port = socket.inet_aton(sender[0]), sender[1]
+                question = parse_question(query)
+                if question and (records := self._directory.resolve(asker, question)):
+                    # From the engine's own port, which connection tracking translates back to 53.
+                    engine_port = int.from_bytes(control[0][2][2:4], "big")
+                    answer = build_answer(question, records, question.room)
+                    packet = _build_packet(RESOLVER_ADDRESS, address, engine_port, port, answer)
+                    client.raw.sendto(packet, (sender[0], 0))
+                else:
+                    client.raw.sendto(
+                        _build_packet(address, RESOLVER_ADDRESS, port, RESOLVER[1], query), RESOLVER
+                    )
+            except (OSError, TypeError):
+                # A socket that was released reads as empty, and without a sender.
+                return
+
+    def _accept(self, client: _Client) -> Callable[[], None]:
+        return partial(serve_stream, client.tcp.accept()[0], partial(self._answer_by_tcp, client.port))
+
+    def _answer_by_tcp(self, port: str, query: bytes) -> bytes:
+        asker, question = self._containers.get(port, self._undescribed), parse_question(query)
+        if question and (records := self._directory.resolve(asker, question)):
+            return build_answer(question, records, TCP_BYTES)
+        return forward_query(self._open_stream(port), RESOLVER, query)
 
 
-def _forward(client: socket.socket, message: bytes) -> bytes:
-    """Raises `OSError`."""
-    ipv6 = client.family == socket.AF_INET6
-    raw = client.getsockopt(
-        socket.IPPROTO_IPV6 if ipv6 else socket.IPPROTO_IP, SO_ORIGINAL_DST, 28 if ipv6 else 16
+def _build_packet(source: bytes, target: bytes, source_port: int, target_port: int, data: bytes) -> bytes:
+    ports_and_length = (source_port, target_port, UDP_HEADER + len(data))
+    return (
+        HEADERS.pack(VERSION_AND_LENGTH, HOPS, socket.IPPROTO_UDP, source, target, *ports_and_length) + data
     )
-    if raw[2:4] != struct.pack("!H", 53):
-        raise OSError("the connection was not diverted")
-    address = socket.inet_ntop(client.family, raw[8:24] if ipv6 else raw[4:8])
-    with socket.socket(family_of(address)) as server, server.makefile("rb") as stream:
-        # Or it would be diverted, too.
-        server.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, MARK)
-        server.settimeout(CLIENT_SECONDS)
-        server.connect((address, 53))
-        _write(server, message)
-        return _read(stream)

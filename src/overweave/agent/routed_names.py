@@ -1,68 +1,73 @@
-"""The names of a routed network's containers, and the answers to DNS questions about them.
-
-Only single labels and names below the network's own are served, so no container takes over a public name.
-"""
+"""The containers of a routed network, as hosts announce them, and the names that they have."""
 
 from __future__ import annotations
 
 import json
-import os
 import re
-import struct
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import TYPE_CHECKING, NamedTuple
 
+from .dns_server import AAAA, MX, PTR, A, Question, Record, encode_name, is_single_label
 from .records import parse
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-A, PTR, AAAA, OPT, CLASS_IN = 1, 12, 28, 41, 1
-HEADER, TTL = 12, 1
-ANSWER, TRUNCATED, NO_SUCH_NAME = 0x8480, 0x0200, 3
-"""Flags. An answer is authoritative, and says that recursion is available: some clients want both."""
-PLAIN_BYTES, UDP_BYTES, TCP_BYTES = 512, 1232, 0xFFFF
-LONGEST_NAME = 128
-"""Bytes of a name in a question, without its last zero: two labels of full length."""
-MOST_CONTAINERS, MOST_NAMES = 20_000, 100
+LONGEST_NAME, LONGEST_HOST_NAME = 254, 128
+"""Bytes of a name in a question, without its last zero: for containers, and for hosts."""
+MAX_CONTAINERS, MAX_NAMES = 20_000, 100
 """Of one host, and of one container."""
 NAME = re.compile(r"[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
+NOT_READY = "!ready"
+"""Announced among a container's terms, where an older agent ignores it: no policy has such a term."""
 
 
 class Container(NamedTuple):
-    """The first of its ``names`` is its own. ``terms`` are for the selectors of a policy. Only its own host
-    knows its ``port`` of the bridge, and what it has ``published``: protocol, address ("" for all), port, and
-    the port inside."""
+    """The first of its ``names`` is its own. ``terms`` are for the selectors of a policy. It ``is_ready``
+    unless it is stopping, or has a health check that it does not pass.
+
+    Only its own host knows the rest: its ``port`` of the bridge; what it has ``published`` (protocol, address
+    or "" for all, port, and the port inside); its ``networks``, in the order in which Docker searches them
+    for a name; and its ``links`` (alias, network, name)."""
 
     addresses: tuple[str, ...]
     names: tuple[str, ...]
     terms: tuple[str, ...] = ()
     port: str = ""
     published: tuple[tuple[str, str, int, int], ...] = ()
+    is_ready: bool = True
+    networks: tuple[str, ...] = ()
+    links: tuple[tuple[str, str, str], ...] = ()
 
 
-def usable(names: Iterable[str]) -> tuple[str, ...]:
-    """Aliases may be any text."""
+def select_valid_names(names: Iterable[str]) -> tuple[str, ...]:
+    """Return the names that DNS can carry, in lower case. An alias may be any text."""
     lower = dict.fromkeys(name.lower() for name in names if len(name) < LONGEST_NAME)
-    return tuple(name for name in lower if NAME.fullmatch(name) and name != "localhost")[:MOST_NAMES]
+    return tuple(name for name in lower if NAME.fullmatch(name) and name != "localhost")[:MAX_NAMES]
 
 
-def announcement(containers: Iterable[Container], terms: frozenset[str]) -> bytes:
-    """With only the ``terms`` that the policy has: labels may be many, and secret."""
-    listed = [
-        (one.addresses, one.names, *(term for term in one.terms if term in terms)) for one in containers
-    ]
+def encode_containers(containers: Iterable[Container], terms: frozenset[str]) -> bytes:
+    """Encode a host's list, with only the ``terms`` that the policy has: labels may be many, and secret."""
+    listed = []
+    for one in containers:
+        announced = [term for term in one.terms if term in terms]
+        listed.append((one.addresses, one.names, *announced, *(() if one.is_ready else (NOT_READY,))))
     return json.dumps(listed, separators=(",", ":")).encode()
 
 
 def parse_containers(body: bytes, slices: Sequence[IPv4Network | IPv6Network]) -> list[Container]:
-    """What a host announces. Raises `ValueError`, also for an address outside of its ``slices``."""
+    """Parse a host's list. Raises `ValueError`, also for an address outside of its ``slices``."""
     try:
         listed = parse(body)
-        if not isinstance(listed, list) or len(listed) > MOST_CONTAINERS:
-            raise ValueError(f"it is no list of at most {MOST_CONTAINERS} containers")
+        if not isinstance(listed, list) or len(listed) > MAX_CONTAINERS:
+            raise ValueError(f"it is no list of at most {MAX_CONTAINERS} containers")
         containers = [
-            Container(tuple(map(str, addresses)), usable(names), tuple(map(str, terms)))
+            Container(
+                tuple(map(str, addresses)),
+                select_valid_names(names),
+                tuple(str(term) for term in terms if term != NOT_READY),
+                is_ready=NOT_READY not in terms,
+            )
             for addresses, names, *terms in listed
         ]
     except (TypeError, AttributeError) as e:
@@ -75,62 +80,87 @@ def parse_containers(body: bytes, slices: Sequence[IPv4Network | IPv6Network]) -
     return containers
 
 
-def wire(name: str) -> bytes:
-    """As in a question, without the last zero."""
-    return b"".join(bytes([len(label)]) + label for label in name.lower().encode().split(b"."))
+class _Owner(NamedTuple):
+    """A container that has a name, with the records that it adds to the answer."""
+
+    records: tuple[Record, ...]
+    is_ready: bool
 
 
-def records_of(containers: Iterable[Container], network: str) -> dict[bytes, list[tuple[int, bytes]]]:
-    """The type and the data of each record, by its name."""
-    records: dict[bytes, list[tuple[int, bytes]]] = {}
-    for container in containers:
-        full = [wire(f"{name}.{network}") for name in container.names]
-        names = (*full, *(wire(name) for name in container.names if "." not in name))
-        for address in map(ip_address, container.addresses):
-            record = (A if address.version == 4 else AAAA, address.packed)
-            for name in (name for name in names if len(name) <= LONGEST_NAME):
-                records.setdefault(name, []).append(record)
-            if full:
-                records[wire(address.reverse_pointer)] = [(PTR, full[0] + b"\0")]
-    return records
+class _HostNames(NamedTuple):
+    owners: dict[bytes, list[_Owner]]
+    pointers: dict[bytes, Record]
 
 
-class Question(NamedTuple):
-    """``head`` is the message up to the end of the question. ``room``: bytes of a UDP answer."""
+class Zone:
+    """The names on one network that spans the fleet. One thread changes it, and any may read."""
 
-    head: bytes
-    name: bytes
-    kind: int
-    room: int
+    def __init__(self, network: str) -> None:
+        self.suffix = encode_name(network)
+        self._hosts: dict[int, _HostNames] = {}
+
+    def replace_host(self, number: int, containers: Iterable[Container]) -> None:
+        names = _HostNames({}, {})
+        for container in containers:
+            addresses = [ip_address(one) for one in container.addresses]
+            records = tuple((A if one.version == 4 else AAAA, one.packed) for one in addresses)
+            owner, encoded = _Owner(records, container.is_ready), list(map(encode_name, container.names))
+            for name in encoded:
+                names.owners.setdefault(name, []).append(owner)
+            if encoded and len(full := encoded[0] + self.suffix) <= LONGEST_NAME:
+                names.pointers.update(
+                    {encode_name(a.reverse_pointer): (PTR, full + b"\0") for a in addresses}
+                )
+        self._hosts = {**self._hosts, number: names}
+
+    def find(self, name: bytes) -> list[Record]:
+        """Return the addresses of a container's name or alias. If no replica is ready, all count: members
+        of a cluster become healthy only when they have found each other."""
+        owners = [owner for host in self._hosts.values() for owner in host.owners.get(name, ())]
+        ready = [owner for owner in owners if owner.is_ready]
+        return [record for owner in ready or owners for record in owner.records]
+
+    def find_qualified(self, name: bytes) -> list[Record]:
+        """Return the records of NAME.NETWORK, or of the reverse name of an address."""
+        if name.endswith(self.suffix) and (records := self.find(name[: -len(self.suffix)])):
+            return records
+        return [host.pointers[name] for host in self._hosts.values() if name in host.pointers]
+
+    def find_for_host(self, name: bytes) -> list[Record]:
+        """Return the records that a host may see: a dotted alias would take a public name from it."""
+        return self.find(name) if name and is_single_label(name) else self.find_qualified(name)
+
+    def list_host_names(self, number: int) -> Iterator[bytes]:
+        """Yield the names of one host's containers for which `find_for_host` has records."""
+        owners, pointers = self._hosts[number]
+        names = (*filter(is_single_label, owners), *(name + self.suffix for name in owners), *pointers)
+        return (name for name in names if len(name) <= LONGEST_HOST_NAME)
 
 
-def parse_question(message: bytes) -> Question | None:
-    """None for anything but a query with one question."""
-    if len(message) < HEADER or message[2] & 0xF8 or message[4:6] != b"\0\1":
-        return None
-    at = HEADER
-    while at < min(len(message), HEADER + 255) and 0 < message[at] < 64:
-        at += 1 + message[at]
-    end = at + 5
-    if end > len(message) or message[at] or message[at + 3 : end] != struct.pack("!H", CLASS_IN):
-        return None
-    has_option = message[end : end + 3] == struct.pack("!BH", 0, OPT)
-    room = int.from_bytes(message[end + 3 : end + 5], "big") if has_option else 0
-    kind = int.from_bytes(message[at + 1 : at + 3], "big")
-    return Question(message[:end], message[HEADER:at].lower(), kind, min(max(room, PLAIN_BYTES), UDP_BYTES))
+class Directory:
+    """Decides which names a container sees. ``zones`` are by network. ``local_names`` are those on this
+    host's other networks, which the engine answers."""
 
+    def __init__(self, zones: Mapping[str, Zone]) -> None:
+        self.zones = zones
+        self.local_names: Mapping[str, frozenset[bytes]] = {}
 
-def answer(question: Question, records: Sequence[tuple[int, bytes]], room: int) -> bytes:
-    """``records`` are all that the name has. Those of replicas begin at a random one."""
-    data = [data for kind, data in records if kind == question.kind]
-    first = int.from_bytes(os.urandom(2), "big") % len(data) if data else 0
-    body, count = question.head[HEADER:], 0
-    for one in data[first:] + data[:first]:
-        record = struct.pack("!HHHIH", 0xC000 | HEADER, question.kind, CLASS_IN, TTL, len(one)) + one
-        if HEADER + len(body) + len(record) > room:
-            break
-        body, count = body + record, count + 1
-    flags = ANSWER | (question.head[2] & 1) << 8 | (0 if records else NO_SUCH_NAME)
-    return (
-        question.head[:2] + struct.pack("!5H", flags | TRUNCATED * (count < len(data)), 1, count, 0, 0) + body
-    )
+    def resolve(self, asker: Container, question: Question) -> list[Record]:
+        """Return the records of a name, or none if the engine is to answer. The order is Docker's: the
+        asker's links, the name on each of its networks, and then NAME.NETWORK."""
+        name, networks = question.name, asker.networks
+        for alias, network, target in asker.links:
+            if name in (encode_name(alias), encode_name(f"{alias}.{network}")):
+                name, networks = encode_name(target), (network,)
+                break
+        for network in networks:
+            if network not in self.zones:
+                if name in self.local_names.get(network, ()):
+                    return []
+            elif records := self.zones[network].find(name):
+                # As in Docker, an alias such as example.com hides only the addresses of that domain.
+                return records if is_single_label(name) or question.kind in (A, AAAA, MX) else []
+        for network in networks:
+            if network in self.zones and (records := self.zones[network].find_qualified(name)):
+                return records
+        return []

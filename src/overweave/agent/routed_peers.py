@@ -243,6 +243,10 @@ class Subscription:
         self._loop.after(self._retry, lambda: None if self._socket else self.connect())
         self._retry = min(2 * self._retry, LAST_RETRY)
 
+    def expire_saved_list(self, seconds: float) -> None:
+        """Drop the list that the previous agent has saved, unless the peer is heard within ``seconds``."""
+        self._loop.after(seconds, partial(self._expire, self._lists))
+
     def _expire(self, lists: int) -> None:
         if lists == self._lists:
             self._tell(None)

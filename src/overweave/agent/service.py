@@ -10,7 +10,9 @@ import socket
 import sys
 import threading
 
-from .server import listen
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 LEAST_KEY_BYTES = 16
 FIRST_PASSED = 3
@@ -26,18 +28,18 @@ def notify(message: str, *descriptors: int) -> None:
             sock.sendmsg([message.encode()], rights, 0, "\0" + path[1:] if path[0] == "@" else path)
 
 
-def kept_socket(address: str, port: int, kind: socket.SocketKind) -> socket.socket:
-    """A socket that systemd keeps open while the program restarts, so that clients wait and are not refused.
-    Raises `OSError`."""
-    for descriptor in range(FIRST_PASSED, FIRST_PASSED + int(os.environ.get("LISTEN_FDS", "0"))):
-        os.set_inheritable(descriptor, False)
-        sock = socket.socket(fileno=os.dup(descriptor))
-        if (sock.type, *sock.getsockname()[:2]) == (kind, address, port):
-            return sock
-        sock.close()
-    sock = listen(address, port, kind)
-    notify("FDSTORE=1", sock.fileno())
-    return sock
+def inherited_sockets(is_wanted: Callable[[socket.socket], bool]) -> list[socket.socket]:
+    """Take the wanted ones of the sockets that systemd has kept open for this program, and close the others.
+    Call it once in each process."""
+    descriptors = range(FIRST_PASSED, FIRST_PASSED + int(os.environ.pop("LISTEN_FDS", "0")))
+    wanted = []
+    for sock in [socket.socket(fileno=descriptor) for descriptor in descriptors]:
+        sock.set_inheritable(False)
+        if is_wanted(sock):
+            wanted.append(sock)
+        else:
+            sock.close()
+    return wanted
 
 
 class Waker:

@@ -12,20 +12,27 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from overweave.agent.dns import addresses_in, query
-from overweave.agent.routed_config import parse_config
-from overweave.agent.routed_names import (
+from overweave.agent.dns_server import (
     AAAA,
-    MOST_CONTAINERS,
+    MX,
     NO_SUCH_NAME,
     PTR,
     TCP_BYTES,
+    UDP_BYTES,
     A,
-    Container,
-    answer,
-    parse_containers,
+    build_answer,
+    encode_name,
     parse_question,
-    records_of,
-    wire,
+)
+from overweave.agent.routed_config import parse_config
+from overweave.agent.routed_containers import parse_signal
+from overweave.agent.routed_names import (
+    MAX_CONTAINERS,
+    Container,
+    Directory,
+    Zone,
+    encode_containers,
+    parse_containers,
 )
 from overweave.agent.routed_peers import HEAD, MOST_BYTES, Stream
 
@@ -37,20 +44,92 @@ JSON = st.recursive(
 )
 
 
+TXT = 16
+ASKER = Container((), (), networks=("net",))
+WEB = Container(("10.211.2.7",), ("web", "bank.example"))
+
+
+def build_zone(*containers, network="net"):
+    zone = Zone(network)
+    for number, container in enumerate(containers):
+        zone.replace_host(number, [container])
+    return zone
+
+
+def resolve(directory, name, kind=A, asker=ASKER):
+    """The addresses in the agent's answer, or None if it leaves the query to the engine."""
+    question = parse_question(query(9, name, 0x100, kind))
+    records = directory.resolve(asker, question)
+    return sorted(addresses_in(build_answer(question, records, TCP_BYTES))) if records else None
+
+
 def ask(containers, name, kind=A, room=0):
     question = parse_question(query(9, name, 0x100, kind))
-    return answer(question, records_of(containers, "net").get(question.name, ()), room or question.room)
+    records = Directory({"net": build_zone(*containers)}).resolve(ASKER, question)
+    return build_answer(question, records, room or question.room)
 
 
 def announced(*containers):
     return parse_containers(json.dumps(containers).encode(), SLICES)
 
 
-def test_no_container_has_a_public_name():
+def test_hosts_never_see_a_dotted_alias():
     (one,) = announced([["10.211.2.7"], ["Web", "bank.example", "localhost", "a b", "x" * 64, ""]])
-    assert set(records_of([one], "net")) == {
-        *map(wire, ("web", "web.net", "bank.example.net", "7.2.211.10.in-addr.arpa"))
-    }
+    zone = build_zone(one)
+    served = {*map(encode_name, ("web", "web.net", "bank.example.net", "7.2.211.10.in-addr.arpa"))}
+    assert set(zone.list_host_names(0)) == served
+    assert all(map(zone.find_for_host, served))
+    assert zone.find_for_host(encode_name("bank.example")) == zone.find_for_host(b"") == []
+
+
+def test_a_dotted_alias_hides_only_the_addresses_of_its_domain():
+    directory = Directory({"net": build_zone(WEB)})
+    found = [resolve(directory, "Bank.Example", kind) for kind in (A, AAAA, MX, TXT)]
+    assert found == [["10.211.2.7"], [], [], None]
+    assert resolve(directory, "web", TXT) == resolve(directory, "web.net", TXT) == []
+    assert resolve(directory, "www.bank.example") is None
+
+
+def test_replicas_that_are_not_ready_count_only_if_none_is():
+    sick, stopping = (Container((f"10.211.2.{n}",), ("web", f"c{n}"), is_ready=False) for n in (8, 9))
+    assert resolve(Directory({"net": build_zone(sick, WEB, stopping)}), "web") == ["10.211.2.7"]
+    assert resolve(Directory({"net": build_zone(sick, WEB)}), "c8") == ["10.211.2.8"]
+    assert resolve(Directory({"net": build_zone(sick, stopping)}), "web") == ["10.211.2.8", "10.211.2.9"]
+
+
+def test_readiness_is_announced_in_the_format_that_older_agents_read():
+    sick = WEB._replace(terms=("label:a=b", "label:secret=1"), is_ready=False)
+    body = encode_containers([sick], frozenset({"label:a=b"}))
+    assert json.loads(body) == [[["10.211.2.7"], ["web", "bank.example"], "label:a=b", "!ready"]]
+    assert parse_containers(body, SLICES) == [sick._replace(terms=("label:a=b",))]
+
+
+def test_the_first_network_that_has_a_name_answers():
+    other = build_zone(Container(("10.212.2.7",), ("web", "db")), network="other")
+    directory = Directory({"net": build_zone(WEB), "other": other})
+    directory.local_names = {"local": frozenset({encode_name("web")})}
+
+    def resolve_on(name, *networks):
+        return resolve(directory, name, asker=ASKER._replace(networks=networks))
+
+    assert resolve_on("web", "net", "other", "local") == ["10.211.2.7"]
+    assert resolve_on("web", "other", "net") == ["10.212.2.7"]
+    assert resolve_on("web", "local", "net") is None
+    assert resolve_on("web.net", "local", "other", "net") == ["10.211.2.7"]
+    assert resolve_on("db", "net") is resolve_on("db.other", "net") is None
+
+
+def test_a_link_is_an_alias_for_its_own_container_only():
+    directory = Directory({"net": build_zone(WEB)})
+    linked = ASKER._replace(networks=("net", "local"), links=(("site", "net", "web"), ("web", "local", "x")))
+    assert resolve(directory, "site", asker=linked) == ["10.211.2.7"]
+    assert resolve(directory, "site.net", asker=linked) == ["10.211.2.7"]
+    assert resolve(directory, "site") is resolve(directory, "web", asker=linked) is None
+
+
+def test_stop_signals_are_read_as_docker_writes_them():
+    texts = ("SIGQUIT", "quit", "3", "SIGRTMIN+3", "RTMAX-1", "SIGRTMIN", "nonsense")
+    assert [*map(parse_signal, texts)] == [3, 3, 3, 37, 63, 34, 0]
 
 
 def test_a_name_without_that_kind_of_record_exists():
@@ -73,8 +152,8 @@ def test_any_question_is_ignored_or_answered_with_its_own_id(noise, start, end):
     message = query(9, "web.net", 0x100) + struct.pack("!BHH6x", 0, 41, 4096)
     message = message[:start] + noise + message[end:]
     if question := parse_question(message):
-        assert 512 <= question.room <= 1232
-        said = answer(question, [(A, b"\n\0\0\1")] * 99, question.room)
+        assert 512 <= question.room <= UDP_BYTES
+        said = build_answer(question, [(A, b"\n\0\0\1")] * 99, question.room)
         assert said[:2] == message[:2]
         assert len(said) <= question.room
         assert parse_question(said) is None
@@ -88,7 +167,7 @@ def test_a_peer_is_believed_only_about_its_slice(address):
 
 def test_too_many_containers_are_refused():
     with pytest.raises(ValueError, match="at most 20000"):
-        announced(*[[[], []]] * (MOST_CONTAINERS + 1))
+        announced(*[[[], []]] * (MAX_CONTAINERS + 1))
 
 
 @given(JSON)

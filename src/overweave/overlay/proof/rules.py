@@ -205,7 +205,7 @@ RULES = (
         "names",
         {signs.ROUTED, "+icmp", "-dns"},
         seen="packets pass, the name does not resolve",
-        fix="`fab doctor` checks the agents; the firewall of {a} must accept port 5354 from ow-bridge",
+        fix="`fab doctor` checks the agents, and shows the last error of that on {a}",
     ),
     Rule(
         "names",
