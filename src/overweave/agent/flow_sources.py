@@ -62,7 +62,7 @@ def ipv6_sockets() -> dict[Alike, int]:
     """Docker has a container's kernel track only IPv4. Raises `OSError`."""
     counts: Counter[Alike] = Counter()
     for protocol in (TCP, UDP):
-        sockets = list(_sockets(protocol))
+        sockets = list(_tcp_sockets() if protocol == TCP else _udp_sockets())
         listening = {own[1] for state, own, _ in sockets if state == TCP_LISTEN}
         for state, own, peer in sockets:
             if state != TCP_LISTEN and peer[1]:
@@ -72,13 +72,27 @@ def ipv6_sockets() -> dict[Alike, int]:
     return counts
 
 
-def _sockets(protocol: int) -> Iterator[tuple[int, tuple[str, int], tuple[str, int]]]:
+def _tcp_sockets() -> Iterator[tuple[int, tuple[str, int], tuple[str, int]]]:
     """The state, the own end and the peer of each, from its inet_diag_msg."""
     states = (SOCKET_OPEN, *SOCKET_CLOSING, TCP_LISTEN)
     with open_socket(NETLINK_SOCK_DIAG) as sock:
-        for message in dump_sockets(sock, socket.AF_INET6, protocol, states):
+        for message in dump_sockets(sock, socket.AF_INET6, TCP, states):
             state, own_port, peer_port, own, peer = struct.unpack_from("!xB2xHH16s16s", message)
             yield state, (address_text(own), own_port), (address_text(peer), peer_port)
+
+
+def _udp_sockets() -> Iterator[tuple[int, tuple[str, int], tuple[str, int]]]:
+    """Read the same from /proc: some kernels, as that of the Raspberry Pi 5, lack udp_diag."""
+
+    def parse_end(text: str) -> tuple[str, int]:
+        address, port = text.split(":")
+        words = struct.unpack("!4I", bytes.fromhex(address))
+        return address_text(struct.pack("=4I", *words)), int(port, 16)
+
+    with contextlib.suppress(FileNotFoundError), open("/proc/thread-self/net/udp6") as file:
+        for line in file.readlines()[1:]:
+            _, own, peer, state, *_ = line.split()
+            yield int(state, 16), parse_end(own), parse_end(peer)
 
 
 def dropped() -> Iterator[tuple[str, str, int, int]]:
