@@ -33,6 +33,7 @@ from overweave.core.waiting import wait_until
 
 from .audit import Run
 from .audit import now as utc_now
+from .facts.disks import MAKE_ROOM_IN_RUN
 from .ssh.silence import SILENCE_SECONDS
 from .undo import ROLL_BACK
 
@@ -370,6 +371,8 @@ def _ask(held: FleetLock, request: _Request, name: str, who: str, *, until: floa
     stream.close()
     if word in ("busy", "wait"):
         return _parse_holder(rest)
+    if word == "full":
+        raise OverweaveError("the host can't be locked: /run is full", host=name, hint=MAKE_ROOM_IN_RUN)
     raise OverweaveError(
         f"the host can't be locked: `flock` on {PATH} failed",
         host=name,

@@ -1,13 +1,22 @@
-# Holds a lock of this host for one run: prints "held", or "busy", from where, and who holds it. Before that "back"
-# if it takes back what a run that died has left, and "stuck" if it can't; and "left" if it leaves that alone.
-# Also "ending" while such a run's own rollback goes on, "restart" while its engine restart does, and "slow" if that
-# takes too long. Each second that it waits for a live run, "wait" and who that is: it goes on if it hears a beat.
-# After "held", a dot for each beat that it hears. Arguments: lock file, one line that says who wants it, seconds
-# without a beat after which the run counts as dead, the mode (change, read or turn), the id of the run, and
-# what takes back what a run has begun and not settled: a script with its arguments.
+# Holds a lock of this host for one run: prints "held", or "busy", from where, and who holds it. Before that "back" if
+# it takes back what a run that died has left, and "stuck" if it can't; and "left" if it leaves that alone. Also
+# "ending" while such a run's own rollback goes on, "restart" while its engine restart does, and "slow" if that takes
+# too long. Each second that it waits for a live run, "wait" and who that is: it goes on if it hears a beat. It prints
+# "full" if it fails for lack of room. After "held", a dot for each beat that it hears. Arguments: lock file, one line
+# that says who wants it, seconds without a beat after which the run counts as dead, the mode (change, read or turn),
+# the id of the run, and what takes back what a run has begun and not settled: a script with its arguments.
 lock=$1 who=$2 patience=$3 mode=$4 own=$1.reader.$5
 shift 5
 umask 077
+is_full() {
+  folder=${lock%/*}
+  [ -d "$folder" ] || folder=${folder%/*}
+  # Free blocks, all inodes and free inodes. Some file systems count no inodes.
+  stat -f -c '%a %c %d' "$folder" 2> /dev/null | grep -Eq '^0 |^[0-9]+ [1-9][0-9]* 0$'
+}
+trap '! is_full || echo full' EXIT
+# A run that only reads does without its name, so that it can report the full file system.
+sign() { printf '%s\n' "$who" > "$1" || { [ "$mode" != change ] && is_full; }; }
 [ -d "${lock%/*}" ] || mkdir -p "${lock%/*}" || exit
 exec 9<> "$lock" || exit
 who="$(came_from) $who"
@@ -58,7 +67,7 @@ read)
   exec 7<> "$own" || exit
   # Only this run can have it: under another name for this machine.
   flock -n 7 || busy "$own"
-  printf '%s\n' "$who" > "$own" || exit
+  sign "$own" || exit
   ;;
 turn)
   until flock -w 1 9; do
@@ -68,7 +77,7 @@ turn)
   ;;
 esac
 [ ! -e "$lock.ending" ] || rm -f "$lock.ending"
-printf '%s\n' "$who" > "$lock.by" || exit
+sign "$lock.by" || exit
 take_back() {
   [ ! -e "$1" ] || [ "$mode" != change ] || sh "$@" > /dev/null 2>&1
 }
@@ -82,6 +91,7 @@ if [ -e "$1" ]; then
   if [ "$mode" = change ]; then echo back; else echo left; fi
   take_back "$@" || echo stuck
 fi
+trap - EXIT
 echo held
 while hears_beat; do printf .; done
 if [ "$mode" = read ]; then

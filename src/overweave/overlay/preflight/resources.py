@@ -10,7 +10,7 @@ from overweave.core.findings import Finding, error, warning
 from overweave.core.image_names import listed_name
 from overweave.core.printable import one_line
 from overweave.overlay.images import probe_image
-from overweave.remote.facts.disks import LOGS
+from overweave.remote.facts.disks import LOGS, MAKE_ROOM_IN_RUN, RUN
 from overweave.remote.facts.fleet import FleetFacts
 
 MEGA = 1_000_000
@@ -39,6 +39,13 @@ def _lack_of_space(facts: FleetFacts, name: str) -> Iterator[Finding]:
         need += STORE_IMAGE
     for disk in facts.machines[name].disks:
         path, least = disk.path, need if disk.for_images else FILES
+        if path == RUN:
+            if disk.free < MEGA or disk.inodes == 0:
+                matters = "no container can start, and services can't keep their state"
+                yield error(
+                    "resources.disk", "/run is full", matters=matters, fix=MAKE_ROOM_IN_RUN, host=name
+                )
+            continue
         # A deployment works without its audit log, and warns once.
         grave = warning if path == LOGS else error
         if not disk.writable:

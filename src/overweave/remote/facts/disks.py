@@ -13,6 +13,8 @@ from .question import Question
 CONFIGURATION = "/etc"
 RECORDS = "/var/lib/overweave"
 LOGS = "/var/log/overweave"
+RUN = "/run"
+MAKE_ROOM_IN_RUN = "make room: `du -ax /run | sort -n | tail` shows what fills it"
 
 # A folder that is missing would be created in the nearest one that exists.
 _ROOM = """\
@@ -49,7 +51,7 @@ class Disk:
 def question(root: str, *, in_containerd: bool = False) -> Question[tuple[Disk, ...]]:
     """``root`` is the engine's folder. It has the images, unless they are ``in_containerd``."""
     containerd = ("containerd",) if in_containerd else ()
-    return Question((query_script(_ROOM, *containerd, root, CONFIGURATION, RECORDS, LOGS),), parse_disks)
+    return Question((query_script(_ROOM, *containerd, root, CONFIGURATION, RECORDS, LOGS, RUN),), parse_disks)
 
 
 def parse_disks(results: Sequence[Result]) -> tuple[Disk, ...]:
