@@ -9,6 +9,7 @@ from overweave.core.model import ENCRYPTED
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import addresses
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.kernel import KINDS, Kernel, Nic
 
 from .addresses import ENOUGH
@@ -17,6 +18,20 @@ RISKY = {"vmxnet3": Severity.WARNING, "virtio_net": Severity.NOTE, "hv_netvsc": 
 """With these drivers, the NIC or the hypervisor was seen to compute wrong checksums inside VXLAN."""
 STACKED_DRIVERS = ("bonding", "bridge", "802.1Q VLAN Support", "team", "openvswitch")
 """Interfaces with these drivers leave checksums to the interfaces under them."""
+EXTRA_MODULES = {
+    "apt-get": "on Ubuntu, `apt-get install linux-modules-extra-$(uname -r)`",
+    "dnf": "`dnf install kernel-modules-extra-$(uname -r)`",
+    "yum": "`yum install kernel-modules-extra-$(uname -r)`",
+}
+"""By package manager: the package with the modules that images for clouds and small boards leave out."""
+
+
+def advise_modules(host: HostFacts, modules: str) -> str:
+    """Say how a host gets kernel modules, which are separated by blanks."""
+    load = f"`modprobe {'-a ' if ' ' in modules else ''}{modules}`"
+    if package := EXTRA_MODULES.get(host.package_manager):
+        return f"{load}; if a module is not found: {package}, or install a kernel that has it"
+    return f"{load}, or install a kernel that has it, such as the stock one"
 
 
 def links(facts: FleetFacts) -> Iterator[Finding]:
@@ -27,7 +42,7 @@ def links(facts: FleetFacts) -> Iterator[Finding]:
                     "kernel.links",
                     f"no {kind} link can be made: {one_line(why, 200)}",
                     matters="an overlay is made of them (moby/libnetwork#1166)",
-                    fix=f"`modprobe {kind}`, or install a kernel that has it, such as the stock one",
+                    fix=advise_modules(facts.hosts[name], kind),
                     host=name,
                 )
         if set(machine.kernel.links) != set(KINDS):
@@ -50,12 +65,20 @@ def settings(facts: FleetFacts) -> Iterator[Finding]:
                 fix="`sysctl -w net.ipv4.ip_forward=1`, and remove the 0 from the files in /etc/sysctl.d",
                 host=name,
             )
+        if machine.kernel.lacks_addrtype and name in facts.docker_offers:
+            yield error(
+                "kernel.modules",
+                "the kernel module xt_addrtype is not installed",
+                matters="the engine that the deployment installs could not start",
+                fix=advise_modules(facts.hosts[name], "xt_addrtype"),
+                host=name,
+            )
         if not machine.kernel.bridge_filter:
             yield warning(
                 "kernel.br-netfilter",
                 "the kernel module br_netfilter is not loaded, and can't be",
                 matters="containers on one bridge are not isolated, and published ports fail between them",
-                fix="`modprobe br_netfilter`, or install a kernel that has it, such as the stock one",
+                fix=advise_modules(facts.hosts[name], "br_netfilter"),
                 host=name,
             )
 
@@ -70,7 +93,7 @@ def encryption(facts: FleetFacts) -> Iterator[Finding]:
                 "kernel.encryption",
                 f"the kernel can't encrypt packets (ESP): {one_line(why, 200)}",
                 matters=f"no container could join the encrypted network {facts.fleet.network.name}",
-                fix="`modprobe esp4`, or install a kernel that has it, such as the stock one",
+                fix=advise_modules(facts.hosts[name], "esp4"),
                 host=name,
             )
 

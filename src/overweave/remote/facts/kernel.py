@@ -35,6 +35,9 @@ done' sh "$@" || echo "- $?"
 _SETTINGS = """\
 cd /proc/sys/net && grep -Hs . "$@"
 [ -d bridge ] || ! modprobe -n -q br_netfilter || echo br_netfilter:yes
+# Without the kernel's list of modules, as in a container, nobody knows.
+[ -d /sys/module/xt_addrtype ] || [ ! -e "/lib/modules/$(uname -r)/modules.dep" ] ||
+    modprobe -n -q xt_addrtype || [ $? = 127 ] || echo xt_addrtype:no
 """
 # Bonds, bridges and VLANs send through the interfaces below them.
 _NICS = """\
@@ -89,6 +92,7 @@ class Kernel:
     - ``neighbours`` is the hard limit of the neighbour table.
     - ``bridge_filter``: br_netfilter is loaded, or can be.
     - ``unencrypted`` says why the kernel can't encrypt packets (ESP), "" if it can.
+    - ``lacks_addrtype``: xt_addrtype, which an engine's rules of iptables need, is not installed.
     """
 
     links: Mapping[str, str]
@@ -97,6 +101,7 @@ class Kernel:
     bridge_filter: bool
     nics: tuple[Nic, ...]
     unencrypted: str = ""
+    lacks_addrtype: bool = False
 
 
 def question(interfaces: Sequence[str]) -> Question[Kernel]:
@@ -134,6 +139,7 @@ def parse_kernel(results: Sequence[Result]) -> Kernel:
         unencrypted=""
         if encryption.strip() == "yes"
         else one_line(encryption, 200) or "the test printed no reason",
+        lacks_addrtype=values.get("xt_addrtype") == "no",
     )
 
 

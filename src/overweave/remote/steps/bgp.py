@@ -45,7 +45,10 @@ class InstallBird(InstallPackages):
             super().run(context)
         except CommandFailed as e:
             if self.manager in ("dnf", "yum"):
-                e.hint = "RHEL and its relatives have BIRD in EPEL: enable that, or install BIRD 2 yourself"
+                e.hint = (
+                    "RHEL and its relatives have BIRD in EPEL: enable that. Amazon Linux 2023 has no EPEL: "
+                    "build BIRD 2 there, and put `bird` and `birdc` into /usr/local/sbin"
+                )
             raise
         # Debian's package has started a BIRD of its own, which has no peers.
         context.do(

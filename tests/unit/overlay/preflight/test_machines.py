@@ -108,8 +108,9 @@ def test_a_kernel_that_can_not_encrypt_matters_to_an_encrypted_network_alone():
         (
             "host2",
             "error: the kernel can't encrypt packets (ESP): Error: Requested AEAD algorithm not found.: no "
-            "container could join the encrypted network overweave -> `modprobe esp4`, or install a kernel "
-            "that has it, such as the stock one",
+            "container could join the encrypted network overweave -> `modprobe esp4`; if a module is not "
+            "found: on Ubuntu, `apt-get install linux-modules-extra-$(uname -r)`, or install a kernel that "
+            "has it",
         )
     ]
 
