@@ -6,12 +6,14 @@ import contextlib
 import socket
 import struct
 from functools import lru_cache
+from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, NamedTuple
 
 from .netlink import DUMP, NESTED, NETFILTER, ask, attribute, attributes, open_socket
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
+    from ipaddress import IPv4Network, IPv6Network
 
 GET, DELETE = 0x101, 0x102
 ORIGINAL, REPLY, STATUS, PROTOCOL_INFO, ZONE = 1, 2, 3, 4, 18
@@ -74,6 +76,28 @@ def connections() -> Iterator[Connection]:
 def forget(addresses: Collection[str], is_stale: Callable[[Connection], bool]) -> None:
     """Delete the stale connections of these addresses. Raises `OSError`."""
     packed = [socket.inet_pton(socket.AF_INET6 if ":" in one else socket.AF_INET, one) for one in addresses]
+    _delete(packed, is_stale)
+
+
+def forget_unanswered(senders: Collection[IPv4Network | IPv6Network], inside: Collection[str]) -> None:
+    """Delete the connections from the ``senders`` that leave the ranges ``inside`` without source NAT, and
+    have had no answer. Raises `OSError`."""
+    ranges = [ip_network(one) for one in inside]
+
+    def is_stale(connection: Connection) -> bool:
+        client, server = ip_address(connection.original.source), ip_address(connection.reply.source)
+        return (
+            not connection.status & SEEN_REPLY
+            and connection.reply.target == connection.original.source
+            and any(client in one for one in senders)
+            and not any(server in one for one in ranges)
+        )
+
+    _delete([one.network_address.packed[: one.prefixlen // 8] for one in senders], is_stale)
+
+
+def _delete(packed: Collection[bytes], is_stale: Callable[[Connection], bool]) -> None:
+    """Delete the stale connections among those with an address that begins with one of ``packed``."""
     with open_socket(NETFILTER) as sock:
         # A busy host has too many to decode them all.
         theirs = [one for one in ask(sock, GET, bytes(4), DUMP) if any(address in one for address in packed)]

@@ -23,7 +23,6 @@ from .policy import label_term, terms_of
 from .protocol import report
 from .records import encode, parse
 from .resolv_conf import host_name_servers
-from .routed_config import DNS_PORT
 from .routing import route
 from .survey import OWN_KERNEL, UNROUTED
 
@@ -190,7 +189,7 @@ class Host:
 
     def matters(self, flow: Counted) -> bool:
         """Not what no rule is about: names, loopback, and what has no single receiver."""
-        if flow.server in {53: self._resolvers, DNS_PORT: self._own}.get(flow.port, ()):
+        if flow.port == 53 and flow.server in self._resolvers:
             return False
         return not any(map(NO_PEER.match, flow[:2]))
 

@@ -9,8 +9,9 @@ from .grace import GRACE_SECONDS
 from .monitor_output import Output
 from .monitor_peers import Neighbours
 from .monitor_surveys import Surveys
-from .records import FAILED, NO_ENGINE, SUSPECT, Host, Listing, Result, Settings
+from .records import AGENT_ERROR, FAILED, NO_ENGINE, SUSPECT, Host, Listing, Result, Settings
 from .rounds import Rounds
+from .routed_errors import read_errors
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -46,6 +47,11 @@ class Prober:
         survey, problem = self._surveys.get(RETRY_SECONDS)
         if problem:
             more = (*more, Result(NO_ENGINE, source_host=self._host, problem=problem))
+        of_agent = Result(AGENT_ERROR, source_host=self._host)
+        more = (
+            *more,
+            *(of_agent._replace(source_id=part, problem=why) for part, why in read_errors().items()),
+        )
         probing = time.monotonic()
         in_turn = self._neighbours.in_turn
         results = self._rounds.run(survey, others, more, in_turn.name if in_turn else "")

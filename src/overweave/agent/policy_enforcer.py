@@ -14,9 +14,10 @@ from .netlink import NETFILTER, NFTABLES_GROUP, has_news, open_socket
 from .policy import Policy
 from .policy_tables import tables
 from .resolv_conf import host_name_servers
-from .routed_config import BRIDGE, DNS_PORT, POLICY_TABLE
+from .routed_config import BRIDGE, POLICY_TABLE
+from .routed_errors import RUN_FOLDER, clear_error, explain_nft, report_error
 from .routed_guard import removing_policy
-from .routed_path import RUN_FOLDER, save, saved
+from .routed_run_files import save, saved
 from .service import Waker
 
 if TYPE_CHECKING:
@@ -49,7 +50,9 @@ def close_gate(policy: Policy) -> None:
     """Before the agent knows any container, unless the kernel still has the tables. Raises `OSError`."""
     if policy.rules and not is_enforced():
         run("nft", "-f", "-", text=(text := tables(policy, {}, host_name_servers())))
-        os.makedirs(RUN_FOLDER, 0o700, exist_ok=True)
+        # The engine would not start if this failed because /run is full.
+        with contextlib.suppress(OSError):
+            os.makedirs(RUN_FOLDER, 0o700, exist_ok=True)
         save(LOADED, saved(LOADED) or text)
 
 
@@ -79,14 +82,16 @@ class Enforcer:
             try:
                 if view := self._view():
                     self._follow(view)
+                    clear_error("policy")
                 seconds = None if self._is_intact or not view else 0
             except OSError as e:
-                print(f"the policy can't be enforced: {e}", flush=True)
+                report_error("policy", explain_nft(f"the policy can't be enforced: {e}"))
                 self._is_intact, seconds = False, RETRY_SECONDS
 
     def _follow(self, view: View) -> None:
         text = tables(view.policy, view.containers, host_name_servers()) if view.policy.rules else ""
-        if text != self._loaded or (text and not self._is_intact):
+        # Tables that nobody has recorded come from a saved ruleset, or from a time when /run was full.
+        if text != self._loaded or (not self._is_intact and (text or is_enforced())):
             if text:
                 self._show_bridge_to_judge()
                 self._forget_last_owners(view)
@@ -126,7 +131,7 @@ class Enforcer:
 
     def _forget_last_owners(self, view: View) -> None:
         """A peer that keeps sending to an address would count as the server of its last owner's connection.
-        A new container has none of its own in the network yet, except for names."""
+        A new container has none of its own in the network yet."""
         config = view.policy.config
         local = view.containers.get(config.number, ()) if self._loaded else ()
         new = {
@@ -140,7 +145,7 @@ class Enforcer:
         def is_stale(connection: Connection) -> bool:
             ends = {connection.original.source, connection.reply.source}
             inside = all(any(ip_address(end) in whole for whole in ranges) for end in ends)
-            return inside and not new.isdisjoint(ends) and connection.reply.source_port != DNS_PORT
+            return inside and not new.isdisjoint(ends)
 
         if new:
             forget(new, is_stale)

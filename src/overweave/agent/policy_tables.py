@@ -16,7 +16,7 @@ from ipaddress import collapse_addresses, ip_address, ip_network
 from typing import TYPE_CHECKING, Any
 
 from .policy import ANYBODY, CONTAINERS, EGRESS, HOSTS, ICMP, INGRESS, LAST_PORT, RANGES, Allow, Policy, Ports
-from .routed_config import BRIDGE, DNS_PORT, POLICY_TABLE
+from .routed_config import BRIDGE, POLICY_TABLE
 from .routed_guard import chain
 
 if TYPE_CHECKING:
@@ -61,8 +61,10 @@ def _port_tests(allows: Sequence[Allow], ip: str) -> Iterator[str]:
         elif spans[0][1:] == (0, LAST_PORT):
             yield f"meta l4proto {protocol}"
         else:
-            numbers = _set(f"{a}-{b}" if a != b else a for _, a, b in spans)
-            yield f"meta l4proto {protocol} ct reply proto-src {numbers}"
+            # nft before 1.0.9 lists a set of these ports in a form that it can't load again.
+            for _, first, last in spans:
+                ports = f"{first}-{last}" if first != last else first
+                yield f"meta l4proto {protocol} ct reply proto-src {ports}"
 
 
 class _Family:
@@ -100,7 +102,6 @@ class _Family:
         outside = [one for one in self._of_family(resolvers) if ip_address(one) not in whole]
         for protocol in ("udp", "tcp"):
             port = f"meta l4proto {protocol} ct reply proto-src"
-            yield f"{port} {DNS_PORT} {local} {self._server} {self._gateway} goto exempt"
             yield f"{port} 53 {local} {self._server} {_set(outside)} goto exempt" if outside else ""
         if all(rule.direction == INGRESS for rule in self._policy.rules):
             yield f"{self._server} != {self.whole} {local} goto exempt"

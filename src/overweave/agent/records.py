@@ -29,7 +29,7 @@ TO_FLEET, TO_TARGET, NO_TARGET = "egress.fleet", "egress.target", "egress.unmeas
 EGRESS_SIZE = "egress.size"
 LOCAL_PORT, REMOTE_PORT = "ports.local", "ports.remote"
 ALLOWED, FORBIDDEN, OTHER_POLICY = "policy.allowed", "policy.forbidden", "policy.differs"
-NO_ENGINE, NO_PEER = "monitor.engine", "monitor.peer"
+NO_ENGINE, NO_PEER, AGENT_ERROR = "monitor.engine", "monitor.peer", "monitor.agent"
 STATES = PASSED, SUSPECT, FAILED, ACCEPTED = "passed", "suspect", "failed", "accepted"
 """A suspect has failed, but not for long enough: its container may be starting or stopping."""
 MOST_RECORDS, MOST_CHARACTERS, MOST_ITEMS = 100_000, 1000, 1000

@@ -8,10 +8,17 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING
 
+from .records import parse
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+RUN_FOLDER = "/run/overweave-routed"
+STATE = f"{RUN_FOLDER}/state.json"
 MAX_MESSAGE_LENGTH = 500
+NFT_CRASH = "signal 11"
+NFT_CRASH_CAUSE = "nft before 1.1.2 crashes if a later nft, as in a container, has made a set on the host"
+NFT_CRASH_FIX = "upgrade the host's nftables, or stop that container and delete its table"
 
 _lock = threading.Lock()
 _errors: dict[str, str] = {}
@@ -47,6 +54,28 @@ def current_errors() -> dict[str, str]:
 def on_errors_changed(listener: Callable[[], None]) -> None:
     """Call ``listener`` after each change, in the thread that made it."""
     _listeners.append(listener)
+
+
+def explain_nft(message: str) -> str:
+    """Add the usual cause and its remedy to a message that ends with a crash of nft."""
+    return f"{message} ({NFT_CRASH_CAUSE}: {NFT_CRASH_FIX})" if message.endswith(NFT_CRASH) else message
+
+
+def parse_errors(state: str | bytes) -> dict[str, str]:
+    """Read the errors from the text of a state. Earlier agents wrote none."""
+    try:
+        return {part: str(message)[:MAX_MESSAGE_LENGTH] for part, message in parse(state)["errors"].items()}
+    except (ValueError, TypeError, LookupError, AttributeError):
+        return {}
+
+
+def read_errors() -> dict[str, str]:
+    """Read the errors of this host's agent from another process. A host without an agent has none."""
+    try:
+        with open(STATE, "rb") as file:
+            return parse_errors(file.read())
+    except OSError:
+        return {}
 
 
 def _notify_listeners() -> None:

@@ -8,11 +8,13 @@ which no firewall touches. They let in what comes from the range, and what the f
 from __future__ import annotations
 
 from .routed_bgp import matches, of_family
-from .routed_config import BRIDGE, DNS_PORT, FLANNEL, GUARD_TABLE, MARK, POLICY_TABLE, VNI, VXLAN, Config
+from .routed_config import BRIDGE, FLANNEL, GUARD_TABLE, MARK, POLICY_TABLE, VNI, VXLAN, Config
 
 ALLOW, BLOCK = VNI, VNI + 1
 """Priorities of the IPsec policies, by which they are found again."""
-COMMENT = "overweave-routed"
+OWN_CHAIN = "overweave-routed"
+"""Our chain of iptables. Comments can't mark our rules: a kernel may lack their module, and nft 1.1.7 lists
+them in a form that it can't load."""
 
 
 def table(config: Config) -> str:
@@ -108,14 +110,12 @@ def policies(config: Config) -> dict[str, str]:
 
 
 def openings(config: Config, at: int) -> list[str]:
-    """Rules of iptables, as `-S` prints them. No table of ours can overrule the DROP policy that an engine
-    gives to FORWARD, or ufw to INPUT."""
-    accept = f"-m comment --comment {COMMENT} -j ACCEPT"
-    questions = (f"INPUT -i {BRIDGE} -p {p} -m {p} --dport {DNS_PORT} {accept}" for p in ("udp", "tcp"))
+    """The rules of `OWN_CHAIN`, as `-S` prints them. No table of ours can overrule the DROP policy that an
+    engine gives to FORWARD."""
     whole, guarded = config.ranges[at], config.guarded[at]
     sources = dict.fromkeys((whole, *of_family(config.bgp.admitted if config.bgp else (), whole)))
     senders = ("" if source.endswith("/0") else f"-s {source} " for source in sources)
-    return [*(f"FORWARD {sender}-d {guarded} {accept}" for sender in senders), *questions]
+    return [f"{OWN_CHAIN} {sender}-d {guarded} -j ACCEPT" for sender in senders]
 
 
 def zones(config: Config | None) -> dict[str, tuple[str, ...]]:

@@ -1,17 +1,19 @@
 """Makes the kernel's state that of a routed network, or removes it. Packets then need no program of ours.
 
 Each part compares what the kernel has with what is wanted, and yields the commands that close the gap. So
-entries that are right are never touched. Everything of ours has a name, a number or a comment of its own, so
-a removal needs no settings.
+entries that are right are never touched. Everything of ours has a name or a number of its own, so a
+removal needs no settings.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .commands import run
+from .conntrack import forget_unanswered
 from .records import parse
 from .routed_config import (
     DEVICE,
@@ -29,15 +31,21 @@ from .routed_config import (
     Config,
     Member,
 )
-from .routed_guard import ALLOW, BLOCK, COMMENT, openings, policies, removing, removing_policy, table, zones
+from .routed_errors import RUN_FOLDER as RUN_FOLDER
+from .routed_guard import ALLOW, BLOCK, OWN_CHAIN, openings, policies, removing, removing_policy, table, zones
+from .routed_run_files import save as save
+from .routed_run_files import saved as saved
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
 
-RUN_FOLDER = "/run/overweave-routed"
 WRITTEN, ZONED = f"{RUN_FOLDER}/guard", f"{RUN_FOLDER}/firewalld"
 TUNNEL_SCRIPT = "/etc/overweave/tunnel/tunnel.sh"
 LABEL = "lo:ow"
+CORRECTED = "corrected: "
+USER_JUMP, OWN_JUMP = "FORWARD -j DOCKER-USER", f"FORWARD -j {OWN_CHAIN}"
+OLD_COMMENT = "--comment overweave-routed"
+"""Earlier versions had rules with this comment in INPUT and FORWARD."""
 IP, BRIDGE_TOOL, NFT = (
     ("ip", "-force", "-batch", "-"),
     ("bridge", "-force", "-batch", "-"),
@@ -70,13 +78,16 @@ def converge(config: Config | None) -> list[str]:
     for gap in gaps(config):
         try:
             run(*gap.command, text=gap.text)
-            said.append(f"corrected: {gap.what}")
+            said.append(CORRECTED + gap.what)
         except OSError as e:
             if gap.vital:
                 raise OSError(f"{gap.what}, and {gap.command[0]} fails: {e}") from e
             said.append(f"{gap.what}, and {gap.command[0]} fails: {e}")
         if config and gap.command == NFT:
             save(WRITTEN, gap.text + _listed_guard())
+            # A flow that began without the table has no NAT, and its entry lasts as long as it keeps sending.
+            with contextlib.suppress(OSError):
+                forget_unanswered(config.slices(config.number), config.ranges)
         if gap.command[: len(ZONES)] == ZONES:
             save(ZONED, " ".join(source for its in zones(config).values() for source in its))
     return said
@@ -95,28 +106,18 @@ def _objects(*command: str) -> list[Any]:
     return [one for one in parse(printed[printed.find("[") :]) if one] if "[" in printed else []
 
 
-def saved(path: str) -> str:
-    try:
-        with open(path, errors="replace") as file:
-            return file.read()
-    except OSError:
-        return ""
-
-
-def save(path: str, text: str) -> None:
-    if os.path.isdir(RUN_FOLDER):
-        with open(path, "w") as file:
-            file.write(text)
-
-
 def _batch(
     what: str, tool: tuple[str, ...], found: Collection[str], wanted: Collection[str], add: str, delete: str
 ) -> Iterator[Gap]:
     """``add`` and ``delete`` are the tool's commands for an entry. An entry that `add` replaces has the same
-    first word as its successor."""
+    address as its successor."""
+
+    def find_address(entry: str) -> str:
+        return entry.replace("unreachable ", "").split()[0]
+
     missing = [entry for entry in wanted if entry not in found]
-    replaced = {entry.split()[0] for entry in missing} - {"unreachable"}
-    extra = [entry for entry in found if entry not in wanted and entry.split()[0] not in replaced]
+    replaced = set(map(find_address, missing))
+    extra = [entry for entry in found if entry not in wanted and find_address(entry) not in replaced]
     if missing or extra:
         lines = [*map(delete.format, extra), *map(add.format, missing)]
         first = f"{missing[0]} is missing" if missing else f"{extra[0]} is not wanted"
@@ -145,16 +146,18 @@ def _guard(config: Config | None) -> Iterator[Gap]:
 
 
 def _policies(config: Config | None) -> Iterator[Gap]:
-    found = set()
+    found = {}
     for line in _ask("ip", "-o", "xfrm", "policy", "list", "dir", "fwd").splitlines():
-        if re.search(rf" priority ({ALLOW}|{BLOCK})\b", line):
-            mark = re.search(r"mark (\w+)/(\w+)", line)
-            found.add(
-                " ".join(line.split()[:4]) + " dir fwd" + (mark.expand(r" mark \1 mask \2") if mark else "")
-            )
+        if priority := re.search(rf" priority ({ALLOW}|{BLOCK})\b", line):
+            selector = " ".join(line.split()[:4]) + " dir fwd"
+            if mark := re.search(r"mark (\w+)/(\w+)", line):
+                selector += mark.expand(r" mark \1 mask \2")
+            found[selector] = f"action {'block' if 'action block' in line else 'allow'}{priority[0]}"
     wanted = policies(config) if config else {}
-    lines = [f"xfrm policy update {it} {action}\n" for it, action in wanted.items() if it not in found]
-    lines += [f"xfrm policy delete {it}\n" for it in sorted(found - wanted.keys())]
+    lines = [
+        f"xfrm policy update {it} {action}\n" for it, action in wanted.items() if found.get(it) != action
+    ]
+    lines += [f"xfrm policy delete {it}\n" for it in sorted(found.keys() - wanted.keys())]
     # A kernel without them still has the first layer.
     if lines and (found or not _lacks_xfrm()):
         # It stops at the first error, so nothing is blocked unless the rest is allowed.
@@ -165,19 +168,52 @@ def _lacks_xfrm() -> bool:
     return not _ask("ip", "xfrm", "policy", "count")
 
 
+def _list_rules(tool: str, chain: str) -> list[str] | None:
+    """List the rules of a chain of iptables in their order. None without the tool or the chain."""
+    lines = _ask(tool, "-w", "10", "-S", chain).splitlines()
+    return [line[3:].replace('"', "") for line in lines if line.startswith("-A ")] if lines else None
+
+
+def _split_at_user_jump(forward: list[str]) -> tuple[list[str], list[str]]:
+    """Return the rules of FORWARD up to its jump to DOCKER-USER, and those after it. Without that jump, all
+    count as after it: an engine that starts puts it first."""
+    end = forward.index(USER_JUMP) + 1 if USER_JUMP in forward else 0
+    return forward[:end], forward[end:]
+
+
 def _openings(config: Config | None) -> Iterator[Gap]:
     for at, tool in enumerate(("iptables", "ip6tables")):
-        if listed := "".join(_ask(tool, "-w", "10", "-S", chain) for chain in ("INPUT", "FORWARD")):
-            found = [line[3:].replace('"', "") for line in listed.splitlines() if COMMENT in line]
-            wanted = openings(config, at) if config and config.ranges[at:] else []
-            for rule in (rule for rule in found if rule not in wanted):
-                yield Gap(
-                    f"{tool} has an old rule in {rule.split()[0]}", (tool, "-w", "10", "-D", *rule.split())
-                )
-            for rule in (rule for rule in wanted if rule not in found):
-                yield Gap(
-                    f"{tool} lacks a rule in {rule.split()[0]}", (tool, "-w", "10", "-I", *rule.split())
-                )
+        yield from _openings_of(tool, openings(config, at) if config and config.ranges[at:] else [])
+
+
+def _openings_of(tool: str, wanted: list[str]) -> Iterator[Gap]:
+    """FORWARD jumps to our chain after DOCKER-USER, so that the user's rules come first. What is in the wrong
+    place goes only when its successor is there, so no packet is lost."""
+
+    def gap(what: str, words: str) -> Gap:
+        return Gap(f"{tool} {what}", (tool, "-w", "10", *words.split()))
+
+    if (forward := _list_rules(tool, "FORWARD")) is None:
+        return
+    found = _list_rules(tool, OWN_CHAIN)
+    if wanted and found is None:
+        yield gap(f"lacks the chain {OWN_CHAIN}", f"-N {OWN_CHAIN}")
+    for rule in (rule for rule in wanted if rule not in (found or ())):
+        yield gap(f"lacks a rule in {OWN_CHAIN}", f"-A {rule}")
+    before, after = _split_at_user_jump(forward)
+    if wanted and OWN_JUMP not in after:
+        what = "has our rule before DOCKER-USER" if OWN_JUMP in before else "lacks a rule in FORWARD"
+        yield gap(what, f"-I FORWARD {len(before) + 1} -j {OWN_CHAIN}")
+        before, after = _split_at_user_jump(_list_rules(tool, "FORWARD") or [])
+        if OWN_JUMP not in after:
+            return
+    # Of two equal rules, iptables deletes the first.
+    old = [rule for rule in (before if wanted else forward) if rule == OWN_JUMP]
+    old += [rule for rule in (*before, *after, *(_list_rules(tool, "INPUT") or ())) if OLD_COMMENT in rule]
+    for rule in (*old, *(rule for rule in found or () if rule not in wanted)):
+        yield gap(f"has an old rule in {rule.split()[0]}", f"-D {rule}")
+    if found is not None and not wanted:
+        yield gap(f"still has the chain {OWN_CHAIN}", f"-X {OWN_CHAIN}")
 
 
 def _zone(config: Config | None) -> Iterator[Gap]:
@@ -272,7 +308,8 @@ def _routes(config: Config | None) -> Iterator[Gap]:
         source = f" src {route['prefsrc']}" if "prefsrc" in route else ""
         onlink = " onlink" * ("onlink" in route.get("flags", ()))
         unicast = f"{route['dst']}{via} dev {route.get('dev')}{source}{onlink}"
-        found.add(f"unreachable {route['dst']}" if route.get("type") == "unreachable" else unicast)
+        scope = " scope link" if route.get("scope") == "link" else ""
+        found.add(f"unreachable {route['dst']}{scope}" if route.get("type") == "unreachable" else unicast)
     commands = (f"route {verb} {{}} proto {ROUTE_PROTOCOL}" for verb in ("replace", "delete"))
     yield from _batch("route", IP, found, dict.fromkeys(_wanted_routes(config) if config else ()), *commands)
 
@@ -280,8 +317,9 @@ def _routes(config: Config | None) -> Iterator[Gap]:
 def _wanted_routes(config: Config) -> Iterator[str]:
     if config.mode == FLANNEL:
         return
-    # Without these, packets for a slice that has no route would leave by the default route.
-    yield from (f"unreachable {whole}" for whole in config.ranges)
+    # Without these, packets for a slice that has no route would leave by the default route. When it picks a
+    # subnet for a new bridge, an engine from 23 on avoids only the IPv4 routes that have the scope `link`.
+    yield from (f"unreachable {whole}{'' if ':' in whole else ' scope link'}" for whole in config.ranges)
     sources = config.gateways(config.number)
     for peer in config.peers:
         for to, hop, source in zip(config.slices(peer.number), _next_hops(config, peer), sources):

@@ -47,6 +47,10 @@ def hosts(live: Live, places: Places) -> Iterator[Fault]:
             )
         for gap in agent.gaps:
             yield Fault(error("routed.path", gap, fix=repair, host=name), restart)
+        for message in agent.errors:
+            # A restart would not help: the agent keeps trying, and a new one might not get as far.
+            fix = f"remove the cause, and the agent recovers by itself; see `journalctl -u {NAME}`"
+            yield Fault(error("routed.error", f"its agent reports: {message}", fix=fix, host=name))
         if config.members != latest.members:
             seen = "its list of hosts is not that of the others: it was away during a change"
             yield Fault(error("routed.settings", seen, fix=DEPLOY, host=name))

@@ -27,7 +27,7 @@ class RoutedStatus(Status):
             down = (
                 "its agent does not run"
                 if not agent.runs
-                else next(iter(agent.gaps), of_flannel.get(name, silent))
+                else next(iter((*agent.gaps, *agent.errors)), of_flannel.get(name, silent))
             )
             members[name] = Membership(
                 agent.runs, len(heard & here), str(config.slices(config.number)[0]), down

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from overweave.agent.policy import CLOSED, MOST_BYTES, POLICY_FILE, Rule, parse_policy
 from overweave.agent.records import parse
 from overweave.agent.routed_config import Config, parse_config
+from overweave.agent.routed_errors import MAX_MESSAGE_LENGTH, parse_errors
 from overweave.core.command import Result, query_file
 from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
@@ -42,7 +43,8 @@ class RoutedFacts(ServiceFacts):
     """``config`` is None if its file is missing or damaged. ``gaps`` says what the kernel lacks. ``unheard``
     says, by the number of a peer's slice, why the agent does not hear it. ``policy`` has the rules that it
     enforces, and with ``gate_enabled`` the engine does not start without them. ``bgp`` is only asked for if
-    the inventory or the settings have BGP, or a host ``has_bgp_files``."""
+    the inventory or the settings have BGP, or a host ``has_bgp_files``. ``errors`` are those that the agent
+    has now, or had when it ended."""
 
     config: Config | None = None
     gaps: tuple[str, ...] = ()
@@ -51,6 +53,7 @@ class RoutedFacts(ServiceFacts):
     gate_enabled: bool = False
     has_bgp_files: bool = False
     bgp: BgpFacts | None = None
+    errors: tuple[str, ...] = ()
 
     def is_of(self, network: str) -> bool:
         """A host has at most one routed network."""
@@ -87,7 +90,7 @@ RULES = query_file(f'head -c {MOST_BYTES} "$1"', POLICY)
 @asks(
     SETTINGS,
     query_file('sh "$1" check 2>&1 | head -c 8192', START),
-    query_file('head -c 262144 "$1"', f"{RUN_FOLDER}/state.json"),
+    query_file('head -c 262144 "$1" | tr -s " "', f"{RUN_FOLDER}/state.json"),
     RULES,
     query_file("echo yes", f"/etc/systemd/system/docker.service.requires/{GATE}"),
     query_file("echo yes", BGP_FOLDER),
@@ -101,6 +104,7 @@ def question(
         config=config_of(config.stdout),
         gaps=tuple(one_line(line, 200) for line in re.findall(r".+", gaps.stdout)),
         unheard=_unheard(state.stdout),
+        errors=tuple(one_line(why, MAX_MESSAGE_LENGTH) for why in parse_errors(state.stdout).values()),
         policy=policy_of(policy.stdout),
         gate_enabled=bool(gate.stdout),
         has_bgp_files=bool(bgp.stdout),
