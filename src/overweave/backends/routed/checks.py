@@ -45,7 +45,9 @@ class RoutedChecks(Checks):
     not_joined = "has no slice of the routed network"
 
     def preflight(self) -> Added[Check]:
-        return {FIRST: (preflight.hosts, preflight.members, policy.findings, _bgp_findings)}
+        return {
+            FIRST: (preflight.hosts, preflight.members, policy.findings, policy.foreign_marks, _bgp_findings)
+        }
 
     def doctor(self) -> Added[DoctorCheck]:
         from . import doctor
@@ -53,7 +55,7 @@ class RoutedChecks(Checks):
         return {FIRST: (doctor.hosts, doctor.peers, doctor.policies, _bgp_faults)}
 
     def preflight_in_doctor(self) -> Sequence[Check]:
-        return (flannel.faults,)
+        return (flannel.faults, policy.foreign_marks)
 
     def ports(self, facts: FleetFacts) -> Sequence[Need]:
         matters = "containers would not resolve the names of those on other hosts"

@@ -10,6 +10,7 @@ from overweave.agent.policy import HOSTS, Allow, Rule, describe, policy_text, se
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import Fleet
 from overweave.core.printable import one_line
+from overweave.overlay.preflight.kernel import advise_modules
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.routed import GATE_FILE, POLICY
@@ -73,6 +74,10 @@ def findings(facts: FleetFacts) -> Iterator[Finding]:
         yield error("policy.members", seen, fix="name all hosts")
     if not rules:
         return
+    for name, machine in facts.machines.items():
+        if not machine.kernel.bridge_filter:
+            fix = advise_modules(facts.hosts[name], "br_netfilter")
+            yield error("policy.module", "a policy needs the kernel module br_netfilter", fix=fix, host=name)
     attached = [
         (name, one, terms_of(one.name, one.labels))
         for name in facts.fleet.names
@@ -103,5 +108,29 @@ def findings(facts: FleetFacts) -> Iterator[Finding]:
                 f"a rule selects {one.name}, which is also on {more}",
                 matters=f"the policy holds only on {network}",
                 fix="take the container off the other networks, unless that is intended",
+                host=name,
+            )
+
+
+def foreign_marks(facts: FleetFacts) -> Iterator[Finding]:
+    """Warn of programs that overwrite the bits of the packet mark on which a policy relies."""
+    if not wanted_rules(facts.fleet, facts.hosts):
+        return
+    for name, machine in facts.machines.items():
+        tables = machine.firewall.tables
+        if any(table.name.startswith("wg-quick-") for table in tables):
+            yield warning(
+                "policy.marks",
+                "wg-quick has a default route, and overwrites the mark of UDP packets",
+                matters="until the agent knows a new container, its UDP has the rights of its address",
+                fix="set `Table = off` for that interface, and add its routes in `PostUp`",
+                host=name,
+            )
+        if any(table.name == "calico" or "cali-FORWARD" in table.chains for table in tables):
+            yield warning(
+                "policy.marks",
+                "Calico runs here, and by default uses the bits 0xffff0000 of the packet mark",
+                matters="the policy may drop allowed packets, or let others reach a new container",
+                fix="set Felix's `iptablesMarkMask` to 0xf1ff0000",
                 host=name,
             )

@@ -11,10 +11,11 @@ from shlex import quote
 from overweave.agent.routed_config import DIRECT, FLANNEL, Member
 from overweave.core.command import query_script
 from overweave.core.engine_versions import FIRST_FOR_ROUTED, version
-from overweave.core.findings import Finding, error, warning
+from overweave.core.findings import Finding, error
 from overweave.core.ip import is_ipv6
 from overweave.overlay.addresses import addresses
 from overweave.overlay.agent_stages import BYE, READY, StagedReport, reaches
+from overweave.overlay.preflight.engine import NFTABLES
 from overweave.overlay.preflight.no_engine import missing
 from overweave.overlay.python import gets_python
 from overweave.overlay.session import Session
@@ -28,15 +29,10 @@ from overweave.remote.steps import some
 from . import flannel, slices
 from .deploy import RoutedPlanner
 from .network import mode_of
+from .trial import try_filters
 
 SECONDS = 10
 TO_VXLAN = "take VXLAN, which works on any path: --mode vxlan"
-_RESOLVERS = """\
-! grep -qs '^options.*ndots' /etc/resolv.conf || echo ndots
-for server in $(awk '$1 == "nameserver" { print $2 }' /etc/resolv.conf); do
-  ! ip route get "${server%[%]*}" > /dev/null 2>&1 || echo routed
-done
-"""
 _IPV6 = """\
 cd /proc/sys/net/ipv6/conf && grep -qx 0 lo/disable_ipv6 && grep -qx 0 default/disable_ipv6 ||
   { echo off; exit; }
@@ -44,6 +40,7 @@ grep -qx 0 all/forwarding || exit 0
 for link in $(ip -6 route show default proto ra | sed -n 's/.* dev \\([^ ]*\\).*/\\1/p'); do
   ! grep -qx 1 "$link/accept_ra" || echo "ra $link"
 done
+echo no-forwarding
 """
 
 
@@ -115,12 +112,13 @@ def measure(session: Session, facts: FleetFacts) -> FleetFacts:
             f"its range {next(iter(leased.values())).whole}, its routes and the MTU {facts.fleet.network.mtu}"
         )
         session.progress("", f"found flannel on {some(leased)}: the network takes {taken}")
-    queries = [query_script(text) for text in (_RESOLVERS, _IPV6 if facts.fleet.network.ipv6 else ":")]
-    found: list[Finding] = []
-    for name, (names, ipv6) in (
-        session.each(facts.fleet.names, lambda n: session.hosts[n].ask(*queries)).all().items()
-    ):
-        found += (*_resolvers(facts.hosts[name], names.stdout.split()), *_ipv6(name, ipv6.stdout.split()))
+
+    def examine(name: str) -> list[Finding]:
+        words = session.hosts[name].ask(query_script(_IPV6))[0].stdout.split() if has_ipv6 else []
+        return [*_ipv6(facts.hosts[name], words), *try_filters(session, facts, name)]
+
+    has_ipv6 = facts.fleet.network.ipv6
+    found = [one for its in session.each(facts.fleet.names, examine).all().values() for one in its]
     if mode_of(facts.fleet) == DIRECT and not addresses(facts)[1]:
         plan = RoutedPlanner(facts)
         if not any(_direct_links(plan)):
@@ -129,27 +127,17 @@ def measure(session: Session, facts: FleetFacts) -> FleetFacts:
     return replace(facts, measured_by_backend=tuple(found))
 
 
-def _resolvers(host: HostFacts, words: list[str]) -> Iterator[Finding]:
-    """The agent gets only questions that an engine sends to a name server."""
-    if "routed" not in words and not host.daemon_json.settings.get("dns"):
+def _ipv6(host: HostFacts, words: list[str]) -> Iterator[Finding]:
+    name = host.name
+    if "no-forwarding" in words and NFTABLES.is_on(host):
         yield error(
-            "host.resolver",
-            "its /etc/resolv.conf has no name server that it has a route to",
-            matters="its engine would not ask for the names of containers on other hosts",
-            fix="`echo nameserver 127.0.0.1 >> /etc/resolv.conf`; nothing has to answer there",
-            host=host.name,
+            "kernel.ipv6",
+            "IPv6 forwarding is off",
+            matters="an engine with the nftables backend does not turn it on, and refuses the network",
+            fix="`sysctl -w net.ipv6.conf.all.forwarding=1 net.ipv6.conf.default.forwarding=1`, and in "
+            "/etc/sysctl.d",
+            host=name,
         )
-    if "ndots" in words:
-        yield warning(
-            "host.resolver",
-            "its /etc/resolv.conf has the option ndots",
-            matters="its containers resolve those of other hosts only as NAME.NETWORK",
-            fix="remove that option",
-            host=host.name,
-        )
-
-
-def _ipv6(name: str, words: list[str]) -> Iterator[Finding]:
     match words:
         case ["off"]:
             fix = "`sysctl -w net.ipv6.conf.lo.disable_ipv6=0 net.ipv6.conf.default.disable_ipv6=0`"
