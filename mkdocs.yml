@@ -27,6 +27,7 @@ nav:
       - inventories.md
       - backends.md
       - routed.md
+      - routed-firewall.md
       - flannel.md
       - policy.md
       - bgp.md

@@ -28,6 +28,7 @@ CHAINS = (
     ("", MIXED),
     ("", "conformance"),
     ("", "routed flannel"),
+    ("", "routed_host"),
     ("", "swarm_boot destroy_dead"),
     ("", "etcd"),
     ("", "engines"),
