@@ -26,7 +26,8 @@ def holds(store):
     its = etcd.keys(store, "contract/")
     assert its.tree == store.tree("contract/") == {"contract/a/x": "ü\n".encode(), "contract/b": b"2"}
     first, second = its.kept["contract/a/x"], its.kept["contract/b"]
-    assert empty.index < first.created == first.modified < second.created == second.modified == its.index
+    # The index is that of the whole store, to which engines write their heartbeats at any time.
+    assert empty.index < first.created == first.modified < second.created == second.modified <= its.index
     assert (first.ttl, second.ttl) == (None, None)
     assert etcd_keys.unpack(etcd_keys.pack(its)) == its
     for key, value in its.tree.items():
