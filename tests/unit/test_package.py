@@ -138,7 +138,7 @@ def test_a_git_url_gives_all_tasks(source, install, tasks):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", ["3.12", "3.13"])
+@pytest.mark.parametrize("version", ["3.12", "3.13", "3.14"])
 def test_later_versions_of_python_have_all_tasks(version, dist, tasks, tmp_path):
     """With all that the package needs, from a package index."""
     uv = Path(sys.executable).with_name("uv")
