@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import permutations
+from os.path import commonprefix
 
 from rich.cells import cell_len
 from rich.console import RenderableType
@@ -83,11 +84,22 @@ def matrix(result: Matrix, width: int = WIDTH, not_asked: Sequence[str] = ()) ->
     )
 
 
+def shorten_names(hosts: Sequence[str]) -> dict[str, str]:
+    """Cut the hosts' names for the grid. Names that begin alike show the part where they differ."""
+    short = {}
+    for cut, alike in grouped((one_line(host, NAME), host) for host in hosts).items():
+        start = max(len(commonprefix(alike)) - NAME // 4, 0)  # noqa: RUF071 - these are no paths
+        for host in alike:
+            rest = host[start:][: NAME // 2]
+            short[host] = one_line(f"{host[: NAME // 2 - 1]}…{rest}", NAME) if len(alike) > 1 else cut
+    return {host: short[host] for host in hosts}
+
+
 def _written_out(result: Matrix, width: int) -> list[RenderableType]:
     """The grid with words in its cells; empty if it is too wide."""
     if len(result.hosts) * 6 > width:
         return []
-    names = [one_line(host, NAME) for host in result.hosts]
+    names = list(shorten_names(result.hosts).values())
     columns = [[_word(result, source, target) for source in result.hosts] for target in result.hosts]
     taken = max([cell_len(CORNER), *map(cell_len, names)])
     for name, column in zip(names, columns, strict=True):
@@ -127,7 +139,8 @@ def _marks(result: Matrix, trouble: Trouble, width: int) -> Iterator[RenderableT
     """The grid with one character per cell. Its columns have the numbers of its rows."""
     numbers = {host: number for number, host in enumerate(result.hosts, 1)}
     digits = len(str(len(numbers)))
-    margin = digits + 1 + max([len(CORNER) - digits, *(cell_len(one_line(h, NAME)) for h in numbers)]) + 1
+    names = shorten_names(result.hosts)
+    margin = digits + 1 + max([len(CORNER) - digits, *map(cell_len, names.values())]) + 1
     room = max(1, (width - margin) // 2)
     hosts = result.hosts if len(result.hosts) <= room else trouble.worst[:room]
     if not hosts:
@@ -138,7 +151,7 @@ def _marks(result: Matrix, trouble: Trouble, width: int) -> Iterator[RenderableT
         yield Text(f"{CORNER if digit == digits - 1 else '':<{margin}}{' '.join(heads)}", style="bold")
     for source in hosts:
         line = Text(f"{numbers[source]:>{digits}} ", style="bold")
-        line.append(one_line(source, NAME))
+        line.append(names[source])
         line.append(" " * (margin - line.cell_len))
         for target in hosts:
             mark, _, style = ("-", "", "dim") if source == target else MARKS[result.cell(source, target)]
@@ -189,7 +202,7 @@ def _round_trips(result: Matrix) -> Iterator[Text]:
 
 def _red(result: Matrix) -> Iterator[Text]:
     """The red pairs. Pairs with the same results in both planes are shown together."""
-    alike = grouped(((_reasons(pair.failed, pair.checks), _under(pair)), pair) for pair in result.red)
+    alike = grouped(((_reasons(pair.failed, pair.checks), _under(result, pair)), pair) for pair in result.red)
     for (why, under), (pair, *others) in list(alike.items())[:SHOWN]:
         yield Text.assemble(("  RED ", BAD), f"{_pair_name(pair)}  {why}")
         if under:
@@ -199,10 +212,12 @@ def _red(result: Matrix) -> Iterator[Text]:
     yield from in_json(sum(len(pairs) for pairs in list(alike.values())[SHOWN:]), indent="  ")
 
 
-def _under(pair: Pair) -> str:
+def _under(result: Matrix, pair: Pair) -> str:
     if not pair.underlay:
         return ""
-    return _reasons(pair.underlay_failed, pair.underlay) or one_line(f"passes ({', '.join(pair.underlay)})")
+    verdicts = {result.check_title(check): verdict for check, verdict in pair.underlay.items()}
+    failed = [result.check_title(check) for check in pair.underlay_failed]
+    return _reasons(failed, verdicts) or one_line(f"passes ({', '.join(verdicts)})")
 
 
 def _reasons(failed: Sequence[str], verdicts: Mapping[str, Verdict]) -> str:
@@ -214,7 +229,7 @@ def _reasons(failed: Sequence[str], verdicts: Mapping[str, Verdict]) -> str:
 def _underlay_alone_fails(result: Matrix) -> Iterator[Text]:
     odd = [pair for pair in result.pairs if pair.green and pair.underlay_failed]
     if odd:
-        checks = sorted({check for pair in odd for check in pair.underlay_failed})
+        checks = sorted({result.check_title(check) for pair in odd for check in pair.underlay_failed})
         yield Text(
             f"the underlay fails and the overlay passes on {counted(len(odd), 'pair')} "
             f"({', '.join(checks)}), as on {_pair_name(odd[0])}",

@@ -13,6 +13,7 @@ from functools import cached_property
 
 from overweave.agent.records import ACCEPTED, FAILED, PASSED
 from overweave.core.frozen import frozen
+from overweave.core.model import VXLAN_PORT
 from overweave.core.printable import one_line
 
 CHECKS = ("dns", "icmp", "udp", "connect", "tcp", "mtu", "vxlan")
@@ -200,7 +201,7 @@ class Matrix:
     encrypted or if that was not to be checked. ``traffic`` has what each host sent meanwhile.
 
     ``closed`` are drained and paused nodes, with their availability. They are not among the ``hosts``.
-    Only a deployment measures ``egress``."""
+    Only a deployment measures ``egress``. ``vxlan_port`` is the UDP port at which the underlay was tried."""
 
     network: str
     hosts: tuple[str, ...]
@@ -218,6 +219,11 @@ class Matrix:
     traffic: Mapping[str, Traffic] = field(default_factory=dict)
     closed: Mapping[str, str] = field(default_factory=dict)
     egress: tuple[Egress, ...] = ()
+    vxlan_port: int = VXLAN_PORT
+
+    def check_title(self, check: str) -> str:
+        """Return a check's name for people. Options and reports call VXLAN's ``udp-4789`` at any port."""
+        return f"udp-{self.vxlan_port}" if check == "udp-4789" else check
 
     @property
     def green(self) -> bool:

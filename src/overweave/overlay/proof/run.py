@@ -93,4 +93,5 @@ def _with_underlay(
         replace(pair, underlay=verdicts.get((pair.source, pair.target), {})) for pair in matrix.pairs
     )
     seconds = matrix.seconds + session.clock.monotonic() - started
-    return replace(matrix, pairs=both, seconds=seconds), underlay.largest(measured)
+    matrix = replace(matrix, pairs=both, seconds=seconds, vxlan_port=measured.vxlan)
+    return matrix, underlay.largest(measured)

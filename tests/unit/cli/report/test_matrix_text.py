@@ -202,3 +202,23 @@ def test_words_of_hosts_stay_within_their_lines(word):
     tame, said = printed(hostile("tame")), printed(hostile(word))
     assert said.count("\n") == tame.count("\n")
     assert max(map(len, said.splitlines())) < 6000
+
+
+def test_long_names_that_begin_alike_stay_apart_in_the_grid():
+    hosts = [f"production-docker-worker-{n}.eu-central-1.corp.test" for n in ("01", "02")]
+    assert list(matrix_text.shorten_names([*hosts, "db"]).values()) == [
+        "productio…ker-01.eu-",
+        "productio…ker-02.eu-",
+        "db",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("under_red", "line"), [((), "mtu, udp-8472, tcp"), (("udp-4789",), "udp-8472: 0 of 3")]
+)
+def test_the_underlay_check_of_vxlan_shows_the_port_that_was_tried(under_red, line):
+    red = fleet(2, lambda *_: {"red": VXLAN, "under_red": under_red}, vxlan_port=8472)
+    stream = io.StringIO()
+    SafeConsole(file=stream, width=200).print(matrix_text.matrix(red))
+    assert line in stream.getvalue()
+    assert "4789" not in stream.getvalue()
