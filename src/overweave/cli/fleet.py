@@ -104,7 +104,7 @@ def read(hosts: Sequence[str], file: str | None = None, *, may_be_lab: bool = Tr
         return _read_source(source, hosts, asked=bool(file))
     lab = above(LAB) if may_be_lab else None
     known = load.read_file(lab) if lab else None
-    if known and known.fleet and (not hosts or find(known.fleet, *_names(hosts))):
+    if known and known.fleet and (not hosts or find(known.fleet, *host_names(hosts))):
         return known
     if not hosts and (own := above(OWN)):
         return load.read_file(own)
@@ -133,7 +133,7 @@ def batch(text: str) -> Batch:
 def _read_source(source: str, hosts: Sequence[str], *, asked: bool) -> Inventory:
     """``asked``: an option names the source, and not the environment."""
     if source.startswith(VAGRANT):
-        return Inventory(_vagrant(source.removeprefix(VAGRANT), _names(hosts)), "the machines of Vagrant")
+        return Inventory(_vagrant(source.removeprefix(VAGRANT), host_names(hosts)), "the machines of Vagrant")
     if source != STDIN:
         path = Path(source).expanduser()
         if not asked and not path.exists():
@@ -166,7 +166,8 @@ def _standard_input() -> bytes:
     return sys.stdin.buffer.read(decode.SIZE_LIMIT + 1)
 
 
-def _names(hosts: Sequence[str]) -> list[str]:
+def host_names(hosts: Sequence[str]) -> list[str]:
+    """Return the names in the words of ``-H``, without users and ports."""
     return [hosts_option.parse_host(host).name for host in hosts_option.expand(hosts)]
 
 

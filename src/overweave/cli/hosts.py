@@ -48,9 +48,10 @@ def add_host(c: FleetContext, host: str, options: Options = ADDING) -> None:
 
     Example: fab add-host web4
     """
-    names = tuple(dict.fromkeys(comma_list(host)))
+    typed = {parse_host(word).name: word for word in comma_list(host)}
     # The fleet has the new hosts, even if -H names only the others.
-    chosen = c.host_names and [*c.host_names, *(name for name in names if name not in c.host_names)]
+    named = fleet.host_names(c.host_names)
+    chosen = c.host_names and [*c.host_names, *(word for name, word in typed.items() if name not in named)]
     wanted = fleet.fleet(
         chosen,
         options.inventory,
@@ -59,7 +60,9 @@ def add_host(c: FleetContext, host: str, options: Options = ADDING) -> None:
         install_docker=options.install_docker,
         open_firewall=options.open_firewall,
     )
-    missing = [name for name in names if name not in wanted.names]
+    found = {name: fleet.find(wanted, name) for name in typed}
+    names = tuple(dict.fromkeys(known.name for known in found.values() if known))
+    missing = [name for name, known in found.items() if known is None]
     if missing or not names:
         raise UsageError(
             f"add-host {host}: the inventory has no host {', '.join(missing)}",

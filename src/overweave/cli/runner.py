@@ -12,6 +12,7 @@ from overweave.cli.report import data, not_asked, terminal, text
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet, Host
+from overweave.inventory.hosts_option import parse_host
 from overweave.overlay.session import Session
 from overweave.remote.steps import Plan
 
@@ -102,7 +103,8 @@ def start(c: FleetContext, options: Options, progress: Progress | None = None, *
 
 
 def host_of(c: FleetContext, options: Options, name: str) -> tuple[Fleet, Host | None]:
-    """The fleet of the command line, and its host with this name or address, if there is one."""
+    """The fleet of the command line, and its host with this name or address, if there is one. The name may
+    have a user and a port, as in ``-H``."""
     wanted = fleet.fleet(
         c.host_names,
         options.inventory,
@@ -111,4 +113,4 @@ def host_of(c: FleetContext, options: Options, name: str) -> tuple[Fleet, Host |
         install_docker=options.install_docker,
         open_firewall=options.open_firewall,
     )
-    return wanted, fleet.find(wanted, name)
+    return wanted, fleet.find(wanted, name) or fleet.find(wanted, parse_host(name).name)
