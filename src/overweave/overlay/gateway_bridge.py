@@ -9,7 +9,6 @@ bridge.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from ipaddress import IPv4Network
@@ -18,7 +17,6 @@ from typing import Any
 
 from overweave.core.engine_versions import version
 from overweave.core.model import MTU_OPTION, Fleet
-from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -38,6 +36,7 @@ from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 from .addresses import addresses
 from .backend import backend_of
+from .engine_defaults import flag_values
 from .free_subnets import Spans, common, free_bridge_subnet
 
 POOLS = (
@@ -173,21 +172,25 @@ def first_bridge(host: HostFacts) -> IPv4Network | None:
     return None if chosen else next(_candidates(host, ignores_routers=True), None)
 
 
+def first_subnet_within(host: HostFacts, wanted: IPv4Network) -> IPv4Network | None:
+    """Return a subnet that overlaps ``wanted``, and that the engine may soon give to a new local network."""
+    return next((one for one in _candidates(host, ignores_routers=True) if one.overlaps(wanted)), None)
+
+
 def _candidates(host: HostFacts, ignores_routers: bool) -> Iterator[IPv4Network]:
     """The subnets that an engine may give the bridge. Before 27, the next one depends on those that the
     engine gave since its start, so it may be any of them."""
     routes = (r for r in host.interfaces.routes if not (ignores_routers and r.gateway))
     routed = (route.destination for route in routes if route.destination.prefixlen)
     avoided = Spans([*subnets_of(host, "bridge"), *map(IPv4Network, host.peers.resolvers), *routed])
-    for base, length in _pools(host):
+    for base, length in address_pools(host):
         subnets = base.subnets(new_prefix=length) if length >= base.prefixlen else ()
         yield from (subnet for subnet in islice(subnets, MOST_SUBNETS) if not avoided.overlap(subnet))
 
 
-def _pools(host: HostFacts) -> list[tuple[IPv4Network, int]]:
-    arguments = host.unit.arguments if isinstance(host.unit, Unit) else ()
-    # Both ``--flag value`` and ``--flag=value``.
-    flags = re.findall(r"(?:^| )--default-address-pool[= ](\S+)", " ".join(arguments))
+def address_pools(host: HostFacts) -> list[tuple[IPv4Network, int]]:
+    """Return the pools of a host's engine, each with the prefix length of the local networks in it."""
+    flags = flag_values(host, "default-address-pool")
     given: list[object] = [dict(word.partition("=")[::2] for word in flag.split(",")) for flag in flags]
     in_file = host.daemon_json.settings.get("default-address-pools")
     given += in_file if isinstance(in_file, list) else []

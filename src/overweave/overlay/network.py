@@ -31,6 +31,7 @@ from overweave.remote.steps.networks import GATEWAY_BRIDGE
 from . import anchor
 from .addresses import addresses
 from .backend import backend_of
+from .engine_defaults import default_option_keys, supports_default_options
 
 LEFT_OVER = "a proof that was broken off left it"
 
@@ -38,7 +39,7 @@ LEFT_OVER = "a proof that was broken off left it"
 def network_spec(facts: FleetFacts) -> dict[str, object]:
     """The body of ``POST /networks/create``."""
     fleet = facts.fleet
-    options = with_mtu_option(mtu_option(facts, new_mtu(facts)), fleet.network.options)
+    options = with_mtu_option(facts, mtu_option(facts, new_mtu(facts)), fleet.network.options)
     spec: dict[str, object] = {
         "Name": fleet.network.name,
         "Driver": "overlay",
@@ -91,9 +92,12 @@ def further_mtu_option(facts: FleetFacts, name: str) -> int:
     return min(widest, underlay_mtu(first))
 
 
-def with_mtu_option(size: int, options: Mapping[str, str]) -> dict[str, str]:
-    """The options of an overlay, with the MTU option among them unless it is the engines' default."""
-    return {MTU_OPTION: str(size), **options} if size != 1500 else dict(options)
+def with_mtu_option(facts: FleetFacts, size: int, options: Mapping[str, str]) -> dict[str, str]:
+    """The options of an overlay, with the MTU option unless all engines are sure to take that size anyway.
+
+    Since Docker 24, each engine would take the size in its own `default-network-opts`."""
+    is_implied = size == 1500 and not any(map(supports_default_options, facts.engines.values()))
+    return dict(options) if is_implied else {MTU_OPTION: str(size), **options}
 
 
 def mtu_option(facts: FleetFacts, mtu: int | None) -> int:
@@ -162,13 +166,14 @@ def overlay_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
     wanted = str(fleet.network.subnet)
     if network.subnets != (wanted,):
         differences.append(f"subnet {', '.join(network.subnets) or 'none'}, wanted {wanted}")
-    spec = with_mtu_option(mtu_option(facts, fleet.network.mtu), fleet.network.options)
+    spec = {MTU_OPTION: str(mtu_option(facts, fleet.network.mtu)), **fleet.network.options}
     default: dict[str, str | None] = {MTU_OPTION: "1500"}
     # If nobody has asked for a size, a smaller one than possible works too.
     if fleet.network.mtu is None and MTU_OPTION not in fleet.network.options:
-        least = min(int(spec.get(MTU_OPTION, 1500)), underlay_mtu(network))
+        least = min(int(spec[MTU_OPTION]), underlay_mtu(network))
         spec = {**spec, MTU_OPTION: str(least)}
-    for key in sorted(spec.keys() | (network.options.keys() - {VNIS_OPTION})):
+    added = {VNIS_OPTION}.union(*(default_option_keys(host, "overlay") for host in facts.hosts.values()))
+    for key in sorted(spec.keys() | (network.options.keys() - added)):
         values = [options.get(key, default.get(key)) for options in (network.options, spec)]
         if values[0] != values[1]:
             shown = ("unset" if value is None else visible(value) for value in values)

@@ -18,6 +18,10 @@ OPTION = "com.docker.network.bridge."
 OPEN = dict.fromkeys((f"{OPTION}gateway_mode_ipv4", f"{OPTION}gateway_mode_ipv6"), "nat-unprotected")
 """Without these, Docker 28 drops what other hosts send to a container. Docker 27 refuses them, and earlier
 ones ignore them."""
+ICC = f"{OPTION}enable_icc"
+"""Lets the containers of one host reach each other. We set it, because `default-network-opts` may not."""
+OPTIONS_LABEL = "io.overweave.options"
+"""Lists the keys of the inventory's options. Other options of a network may come from the engine."""
 
 
 def mode_of(fleet: Fleet) -> str:
@@ -37,13 +41,15 @@ def sizes(facts: FleetFacts) -> tuple[int, int]:
 
 def _options(fleet: Fleet) -> dict[str, str]:
     # The engine's masquerade would hide the sender from other slices.
-    return {**fleet.network.options, f"{OPTION}name": BRIDGE, f"{OPTION}enable_ip_masquerade": "false"}
+    fixed = {f"{OPTION}name": BRIDGE, f"{OPTION}enable_ip_masquerade": "false"}
+    return {ICC: "true", **fleet.network.options, **fixed}
 
 
 def spec(fleet: Fleet, config: Config, engine: Engine, overhead: int) -> dict[str, Any]:
     """The body of ``POST /networks/create``."""
     pools = zip(config.slices(config.number), config.gateways(config.number), strict=True)
     opening = {} if version(engine.version)[:1] == (27,) else OPEN
+    given = {OPTIONS_LABEL: " ".join(sorted(fleet.network.options))} if fleet.network.options else {}
     return {
         "Name": config.network,
         "Driver": "bridge",
@@ -51,7 +57,7 @@ def spec(fleet: Fleet, config: Config, engine: Engine, overhead: int) -> dict[st
         "EnableIPv6": bool(config.subnet6),
         "IPAM": {"Driver": "default", "Config": [{"Subnet": str(own), "Gateway": at} for own, at in pools]},
         "Options": _options(fleet) | opening | {MTU_OPTION: str(config.mtu)},
-        "Labels": {ROUTED_LABEL: config.subnet, OVERHEAD_LABEL: str(overhead)},
+        "Labels": {ROUTED_LABEL: config.subnet, OVERHEAD_LABEL: str(overhead), **given},
     }
 
 
@@ -77,11 +83,10 @@ def differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
     is_exact = fleet.network.mtu and mode_of(fleet) != FLANNEL
     if container_mtu(network) > largest or (is_exact and underlay_mtu(network) != given):
         found.append(f"MTU {container_mtu(network)}, wanted {largest}")
-    options = {key: value for key, value in network.options.items() if key not in (*OPEN, MTU_OPTION)}
-    wanted = _options(fleet)
-    found += (
-        f"option {visible(key)}" for key in sorted({*options, *wanted}) if options.get(key) != wanted.get(key)
-    )
+    # The engine adds its `default-network-opts` to every new network, so only our own keys are compared.
+    options, wanted = {ICC: "true", **network.options}, _options(fleet)
+    keys = {*wanted, *network.labels.get(OPTIONS_LABEL, "").split()} - {*OPEN, MTU_OPTION}
+    found += (f"option {visible(key)}" for key in sorted(keys) if options.get(key) != wanted.get(key))
     engines = (engine for engine in facts.engines.values() if network in engine.networks)
     if not OPEN.keys() <= network.options.keys() and any(version(e.version) >= (28,) for e in engines):
         found.append("made by Docker 27, so that Docker 28 drops packets from other hosts")

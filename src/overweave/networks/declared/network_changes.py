@@ -10,6 +10,7 @@ from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.overlay import anchor
 from overweave.overlay.backend import backend_of
+from overweave.overlay.engine_defaults import default_option_keys
 from overweave.remote.facts.containers import ContainerFact
 from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
@@ -17,7 +18,7 @@ from overweave.remote.facts.networks import HostNetworks
 from overweave.remote.steps import CreateNetwork, LeaveNetwork, RemoveNetwork, some
 
 from .connections import LISTED, Connection, is_on
-from .spec import Difference, body, differences, scope_of
+from .spec import Difference, body, differences, scope_of, without_engine_defaults
 
 
 @frozen
@@ -59,7 +60,10 @@ class NetworkChanges:
             spec, scope = body(network, host, self.facts), scope_of(network, self.facts.fleet)
             if (fact := existing.get(host)) is None:
                 self.create.append(CreateNetwork(host, LISTED, network.name, spec))
-            elif differing := differences(spec, scope, fact, shim=network.shim):
+                continue
+            defaults = default_option_keys(self.facts.hosts[host], network.driver)
+            as_asked = without_engine_defaults(fact, spec, defaults)
+            if differing := differences(spec, scope, as_asked, shim=network.shim):
                 drift = Drift(host, network.name, differing, ours=LABEL in fact.labels)
                 self.drift.append(drift)
                 why = "; ".join(map(str, differing))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
 from overweave.core.declared_networks import DEFAULT_MODES, LABEL, ON_PARENT, Subnet, WantedNetwork
@@ -15,7 +16,8 @@ from overweave.overlay.network import further_mtu_option, mtu_option, with_mtu_o
 from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 
-ENGINES_OWN = frozenset({VNIS_OPTION, "com.docker.network.enable_ipv4", "com.docker.network.enable_ipv6"})
+IPV6_OPTION = "com.docker.network.enable_ipv6"
+ENGINES_OWN = frozenset({VNIS_OPTION, "com.docker.network.enable_ipv4", IPV6_OPTION})
 """Options that engines add themselves."""
 DEFAULTS = {MTU_OPTION: "1500"} | {f"{driver}_mode": mode for driver, mode in DEFAULT_MODES.items()}
 """Values of options that are not set."""
@@ -70,7 +72,7 @@ def _options(network: WantedNetwork, host: str, facts: FleetFacts) -> dict[str, 
     options = dict(network.options)
     if network.everywhere:
         size = mtu_option(facts, network.mtu) if network.mtu else further_mtu_option(facts, network.name)
-        options = with_mtu_option(size, options)
+        options = with_mtu_option(facts, size, options)
         return options | {ENCRYPTED: ""} if network.encrypted else options
     if network.mtu:
         options[MTU_OPTION] = str(network.mtu)
@@ -79,6 +81,17 @@ def _options(network: WantedNetwork, host: str, facts: FleetFacts) -> dict[str, 
         if network.mode:
             options[f"{network.driver}_mode"] = network.mode
     return options
+
+
+def without_engine_defaults(
+    network: NetworkFact, wanted: Mapping[str, Any], defaults: Collection[str]
+) -> NetworkFact:
+    """Return the network without what its engine has added to `body`. ``defaults`` are the keys of the
+    engine's `default-network-opts`."""
+    added = set(defaults) - wanted["Options"].keys()
+    options = {key: value for key, value in network.options.items() if key not in added}
+    subnets = tuple(subnet for subnet in network.subnets if IPV6_OPTION not in added or ":" not in subnet)
+    return replace(network, options=options, subnets=subnets)
 
 
 def differences(

@@ -11,6 +11,7 @@ from overweave.core.ip import ipv4_networks
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import addresses
 from overweave.overlay.free_subnets import free_overlay_subnet
+from overweave.overlay.gateway_bridge import address_pools, first_subnet_within
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
@@ -24,7 +25,9 @@ TAKEN = 3
 
 
 def _free_subnet(facts: FleetFacts) -> str:
-    free = free_overlay_subnet(facts, facts.fleet.network.subnet.prefixlen)
+    pools = {base for host in facts.hosts.values() for base, _ in address_pools(host)}
+    length = facts.fleet.network.subnet.prefixlen
+    free = free_overlay_subnet(facts, length, pools) or free_overlay_subnet(facts, length)
     if free is None:
         return "choose another subnet with --subnet or `network: subnet:`"
     return f"take one that is free on all hosts: `--subnet {free}`, or `network: subnet:` in the inventory"
@@ -74,6 +77,24 @@ def resolvers(facts: FleetFacts) -> Iterator[Finding]:
                     host=name,
                     fix=_free_subnet(facts),
                 )
+
+
+def engine_pools(facts: FleetFacts) -> Iterator[Finding]:
+    """Warn of engines whose next subnets for local networks lie in the subnet of the fleet's network."""
+    if _is_flannels(facts):
+        return
+    wanted = facts.fleet.network.subnet
+    for name in facts.fleet.names:
+        host = facts.hosts[name]
+        if subnet := first_subnet_within(host, wanted):
+            in_engine = f"set `default-address-pools` in /etc/docker/daemon.json to ranges outside {wanted}"
+            yield warning(
+                "addresses.pools",
+                f"its engine's address pools have {subnet}, which overlaps the subnet {wanted}",
+                matters="a new local network may hide a part of the overlay, or find no free subnet",
+                fix=f"{in_engine}, and restart the engine; or, for a new overlay, {_free_subnet(facts)}",
+                host=name,
+            )
 
 
 def room(facts: FleetFacts) -> Iterator[Finding]:

@@ -55,6 +55,7 @@ CHECKS: tuple[Check, ...] = (
     addresses.nat,
     routes.findings,
     addresses.resolvers,
+    addresses.engine_pools,
     addresses.room,
     covered.by_bridges,
     covered.by_overlays,

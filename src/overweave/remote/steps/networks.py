@@ -37,6 +37,9 @@ class CreateNetwork(HostStep):
         shown = {} if self.name == GATEWAY_BRIDGE else self.spec["Options"]
         if ROUTED_LABEL in (self.spec.get("Labels") or ()):
             shown = {"mtu": shown[MTU_OPTION]}
+        elif self.spec["Driver"] == "overlay":
+            # The usual size is no news, though it is set to override `default-network-opts`.
+            shown = {key: value for key, value in shown.items() if (key, value) != (MTU_OPTION, "1500")}
         options = "".join(f", {visible(key)}={visible(value)}" for key, value in sorted(shown.items()))
         internal = ", internal" if self.spec.get("Internal") else ""
         details = f"{subnets or 'any subnet'}{internal}{options}"
