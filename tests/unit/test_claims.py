@@ -18,7 +18,9 @@ CLAIMS = {
         "preflight_hosts exactly_that_is_found_and_the_command_that_is_told_mends_it"
         "[docker28-a table of nftables]"
     ),
-    "`doctor` finds faults, `repair` fixes them": "conformance the_life_of_an_overlay[swarm]",
+    "`doctor` finds faults, `repair` fixes them": (
+        "conformance the_life_of_an_overlay_on_hosts_named_by_address[swarm]"
+    ),
     "probes from each of your containers": (
         "check what_users_intend_is_no_alarm_and_their_applications_notice_nothing[docker28]"
     ),
