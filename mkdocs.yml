@@ -24,6 +24,7 @@ nav:
       - logins.md
       - fabfile.md
       - containers.md
+      - differences.md
       - inventories.md
       - backends.md
       - routed.md

@@ -26,6 +26,7 @@ CHAINS = (
     (CURRENT_ID, "check campaign monitor alerts watch"),
     ("", "deploy store secrets reports proof diagnosis trace faults runbooks doctor data_lost boot migrate"),
     ("", MIXED),
+    ("", "differential"),
     ("", "conformance"),
     ("", "routed flannel"),
     ("", "routed_host"),

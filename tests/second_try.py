@@ -17,7 +17,7 @@ import pytest
 HANDFUL = 5
 """With more to run again, something is wrong that is no bad luck."""
 
-STORIES = ("deploy", "engines", "etcd", "hosts", "store_servers", "store_service", "swarm")
+STORIES = ("deploy", "differential", "engines", "etcd", "hosts", "store_servers", "store_service", "swarm")
 """Lab test files in which a test goes on where the one before it has ended: all of the file is run again."""
 
 KEPT = Path("build/flaky.txt")
