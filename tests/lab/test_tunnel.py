@@ -23,6 +23,18 @@ def packages(bed):
 CLEAR = r"(?m)^clear: 0 packets, [1-9]\d* encrypted \(WireGuard\)$"
 VNI = 9
 RULES = "nft list table inet overweave 2> /dev/null || :"
+SLOW_PROGRAM = "/usr/local/bin/wireguard-go"
+# On a busy host, time passes between wireguard-go's bind and listen. It ends if its socket is gone by then.
+SLOW_START = """\
+#!/usr/bin/perl
+use IO::Socket::UNIX;
+my $path = "/var/run/wireguard/overweave0.sock";
+mkdir "/var/run/wireguard";
+my $socket = IO::Socket::UNIX->new(Local => $path) or die;
+sleep 1;
+unlink $path or die "its socket is gone";
+exec "/usr/bin/wireguard-go", @ARGV;
+"""
 
 
 def stranger_sends(bed):
@@ -71,9 +83,13 @@ def test_an_overlay_in_a_tunnel_survives_a_reboot_and_leaves_nothing(bed):
         assert len([line for line in shown.splitlines() if not line.endswith("\t0")]) == 2
     assert bed.deploy().out == NOTHING_TO_DO, "what is encrypted stays so"
     keep_strangers_out(bed)
-    drill.off(bed.hosts, hard=False)
-    drill.on(bed.hosts)
-    bed.prove(GREEN)
+    bed.do("host2", f"cat > {SLOW_PROGRAM} <<'END'\n{SLOW_START}END\nchmod +x {SLOW_PROGRAM}")
+    try:
+        drill.off(bed.hosts, hard=False)
+        drill.on(bed.hosts)
+        bed.prove(GREEN)
+    finally:
+        bed.do("host2", f"rm {SLOW_PROGRAM}")
     assert dropped(bed) is not None, "the ports are closed at every boot"
     bed.fab("destroy-overlay", "--yes").ok()
     assert differences(before, bed.state()) == []

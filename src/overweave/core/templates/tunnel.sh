@@ -59,8 +59,10 @@ up)
     # A program does what this kernel can't.
     [ -c /dev/net/tun ] || modprobe tun || true
     WG_PROCESS_FOREGROUND=1 wireguard-go -f "$name" &
-    tries=100
-    until wg show "$name" > /dev/null 2>&1; do
+    # Wait until its socket listens. `wg` must not ask earlier: it would delete the socket as stale, which ends
+    # the program.
+    tries=600
+    until grep -q " 00010000 .*/wireguard/$name\.sock\$" /proc/net/unix; do
       tries=$((tries - 1))
       [ "$tries" -gt 0 ] && kill -0 $! || { echo "neither the kernel nor wireguard-go makes a tunnel"; exit 1; }
       sleep 0.05
