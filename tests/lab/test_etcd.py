@@ -9,6 +9,7 @@ import pytest
 from tests.contract import etcds
 from tests.lab.bed import NOTHING_TO_DO, SLOT, bed_of, changes, differences, fresh, load
 from tests.lab.pages import walk
+from tests.lab.variety import vary_hosts
 
 from overweave.core.command import Secret
 from overweave.lab import faults
@@ -28,7 +29,7 @@ def etcd(tmp_path_factory):
     """Four hosts of Debian 12, three of which will carry a server."""
     lab = fresh(f"k{SLOT}", hosts=4, subnet=f"10.98.{220 + SLOT}.0/24", engines=["20.10-etcd"])
     with bed_of(lab, tmp_path_factory.mktemp("etcd")) as bed:
-        bed.make_clean()
+        vary_hosts(bed)
         yield bed
 
 
