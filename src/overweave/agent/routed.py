@@ -27,14 +27,15 @@ from .routed_config import NAMES_TABLE, PEER_PORT, POLICY_TABLE, Config, Member,
 from .routed_containers import Follower, LocalState
 from .routed_divert import is_installed, parts_of
 from .routed_dns import ContainerResolver
-from .routed_errors import clear_error, report_error
+from .routed_errors import RUN_FOLDER, clear_error, report_error
 from .routed_helper import Helper, receive_message
 from .routed_host_dns import HostResolver
 from .routed_keeper import Keeper
 from .routed_names import Container, Directory, Zone, encode_containers, parse_containers
 from .routed_namespaces import STORE_NAME
-from .routed_path import RUN_FOLDER, converge, gaps, saved
+from .routed_path import converge, gaps
 from .routed_peers import Publisher, Subscription
+from .routed_run_files import saved
 from .routed_saved_lists import confirm_list, create_folder, load_list, save_list
 from .service import end_with_any_thread, notify, read_key
 

@@ -31,10 +31,9 @@ from .routed_config import (
     Config,
     Member,
 )
-from .routed_errors import RUN_FOLDER as RUN_FOLDER
+from .routed_errors import RUN_FOLDER
 from .routed_guard import ALLOW, BLOCK, OWN_CHAIN, openings, policies, removing, removing_policy, table, zones
-from .routed_run_files import save as save
-from .routed_run_files import saved as saved
+from .routed_run_files import save, saved
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator

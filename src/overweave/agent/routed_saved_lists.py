@@ -11,7 +11,7 @@ import os
 import time
 from typing import TYPE_CHECKING
 
-from .routed_path import RUN_FOLDER
+from .routed_errors import RUN_FOLDER
 from .routed_peers import KEEP_SECONDS
 
 if TYPE_CHECKING:
