@@ -33,7 +33,7 @@ from .tools import (
     tools_for,
 )
 
-MODES = ("startup", "growth", "check", "monitor", "churn", "routed", "policy", "day-two")
+MODES = ("startup", "growth", "check", "monitor", "churn", "routed", "resolver", "policy", "day-two")
 CURVE = "3,10,25,50"
 PICTURE = ROOT / "docs/speed.svg"
 ABOUT = """\
@@ -59,6 +59,7 @@ Each with a --help of its own:
   scripts/bench monitor                         the monitor's CPU time and memory, and how soon it is red
   scripts/bench churn                           false alarms while containers start and stop
   scripts/bench routed                          names, the agent, throughput and boot of a routed network
+  scripts/bench resolver                        its resolver beside the engine's own
   scripts/bench policy                          what 1,000 rules cost, and how soon a container has its rights
   scripts/bench day-two                         adding and removing a host, backup, restore and migration
 """
