@@ -30,6 +30,7 @@ CHAINS = (
     ("", "conformance"),
     ("", "routed flannel"),
     ("", "routed_host"),
+    ("", "routed_resolver routed_upgrade"),
     ("", "swarm_boot destroy_dead"),
     ("", "etcd"),
     ("", "engines"),
