@@ -13,7 +13,6 @@ from functools import cached_property
 
 from overweave.agent.records import ACCEPTED, FAILED, PASSED
 from overweave.core.frozen import frozen
-from overweave.core.model import VXLAN_PORT
 from overweave.core.printable import one_line
 
 CHECKS = ("dns", "icmp", "udp", "connect", "tcp", "mtu", "vxlan")
@@ -219,11 +218,11 @@ class Matrix:
     traffic: Mapping[str, Traffic] = field(default_factory=dict)
     closed: Mapping[str, str] = field(default_factory=dict)
     egress: tuple[Egress, ...] = ()
-    vxlan_port: int = VXLAN_PORT
+    vxlan_port: int | None = None
 
     def check_title(self, check: str) -> str:
         """Return a check's name for people. Options and reports call VXLAN's ``udp-4789`` at any port."""
-        return f"udp-{self.vxlan_port}" if check == "udp-4789" else check
+        return f"udp-{self.vxlan_port}" if check == "udp-4789" and self.vxlan_port else check
 
     @property
     def green(self) -> bool:
