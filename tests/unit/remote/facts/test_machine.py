@@ -125,7 +125,7 @@ def test_images_that_containerd_keeps_are_on_its_disk(tmp_path, quoted):
     assert [(disk.path, disk.for_images) for disk in found] == [
         (str(tmp_path), True),
         ("/var/lib/docker", False),
-        *((path, False) for path in (disks.CONFIGURATION, disks.RECORDS, disks.LOGS)),
+        *((path, False) for path in (disks.CONFIGURATION, disks.RECORDS, disks.LOGS, disks.RUN)),
     ]
 
 
