@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
 from invoke.exceptions import Exit
 
-from overweave.cli.report import cuts, data, not_asked, text
+from overweave.cli.report import access, cuts, data, not_asked, text
 from overweave.cli.report.serialise import plain, report
 from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Batch
@@ -49,7 +50,7 @@ VALIDATING = CHECKING_NETWORK.plus(*PROOF)
     section=Section.START,
     featured=3,
     help={
-        "yes": "don't ask before containers stop, or a policy cuts connections",
+        "yes": "don't ask before containers stop, or a policy cuts connections or allows more",
         "timeline": "draw where the time went into this file, as SVG",
     },
 )
@@ -113,7 +114,7 @@ def conclude_change(run: Run, plan: Plan, matrix: Matrix, **more: Any) -> None:
 
 
 def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], None]:
-    """Returns a function that shows a plan, and asks before containers stop or connections are cut."""
+    """Returns a function that shows a plan, and asks before it stops containers or changes their access."""
 
     def ask(plan: Plan) -> None:
         if plan:
@@ -124,6 +125,12 @@ def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], Non
 
             otherwise = without_restart(session.wanted, session.found.hosts)
             confirm(f"{question} {otherwise}".rstrip(), yes=yes)
+        if widening := access.describe_widening(plan):
+            if yes or not sys.stdin.isatty():
+                # Scripts have always widened a policy without --yes.
+                session.progress("", f"warning: {widening}")
+            else:
+                confirm(widening, yes=False)
         if question := cuts.question(plan):
             confirm(question, yes=yes)
 

@@ -14,7 +14,7 @@ from overweave.core.command import Secret
 from overweave.core.errors import InventoryError
 from overweave.core.printable import one_line
 
-from .fields import Model, Number, Text, Word, read_flag, read_listed
+from .fields import CautiousModel, Model, Number, Text, Word, read_flag, read_listed
 from .policy import valid_range
 
 MOST_ITEMS, LONGEST_PASSWORD = 100, 80
@@ -40,7 +40,9 @@ class GivenRouter(Model):
     as_: _Asn = Field(alias="as")
 
 
-class GivenBgp(Model):
+class GivenBgp(CautiousModel):
+    if_omitted = {"password_file": "sessions without a password"}
+
     as_: _Asn = Field(alias="as")
     routers: Annotated[list[GivenRouter], _Some]
     admit: Annotated[list[Annotated[Word, AfterValidator(valid_range)]], _Some, BeforeValidator(read_listed)]

@@ -13,7 +13,7 @@ from overweave.agent.records import MOST_ITEMS, Accept, Target
 from overweave.core.model import Check
 from overweave.core.printable import one_line
 
-from .fields import HostName, Model, Text, Word, read_choice, read_listed
+from .fields import CautiousModel, HostName, Model, Text, Word, read_choice, read_listed
 from .networks import refuse_unknown
 
 MOST_TARGETS, MOST_RULES, MOST_CHARACTERS = 20, 200, 300
@@ -54,7 +54,9 @@ _Many = Field(min_length=1, max_length=MOST_ITEMS)
 _Target = Annotated[Word, AfterValidator(_valid_target)]
 
 
-class GivenAccept(Model):
+class GivenAccept(CautiousModel):
+    if_omitted = {"hosts": "all hosts", "containers": "all containers"}
+
     finding: Annotated[str, BeforeValidator(read_choice), AfterValidator(_valid_finding)]
     hosts: Annotated[list[HostName], _Many, BeforeValidator(read_listed)] | None = None
     containers: Annotated[list[Annotated[Word, _Short]], _Many, BeforeValidator(read_listed)] | None = None

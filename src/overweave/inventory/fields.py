@@ -6,9 +6,19 @@ import re
 import unicodedata
 from contextlib import suppress
 from ipaddress import AddressValueError, IPv4Network, IPv6Address, NetmaskValueError
-from typing import Annotated, Any
+from typing import Annotated, Any, ClassVar
 
-from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, JsonValue, WithJsonSchema, model_validator
+from pydantic import (
+    BaseModel,
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    JsonValue,
+    ValidationInfo,
+    WithJsonSchema,
+    field_validator,
+    model_validator,
+)
 
 from overweave.core.printable import one_line
 
@@ -33,13 +43,28 @@ class Model(BaseModel):
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
+    if_omitted: ClassVar[dict[str, str]] = {}
+    """Keys whose absence means more than any value, with that meaning. These are refused without a value."""
+
     @model_validator(mode="before")
     @classmethod
     def _given(cls, data: Any) -> Any:
         if not isinstance(data, dict):
             return data
         empty = {key for key, value in data.items() if is_nothing(value) and key in cls.model_fields}
+        empty -= cls.if_omitted.keys()
         return {key: value for key, value in data.items() if key not in empty} if empty else data
+
+
+class CautiousModel(Model):
+    """A section that has keys in ``if_omitted``."""
+
+    @field_validator("*", mode="before")
+    @classmethod
+    def _refuse_empty_value(cls, value: Any, info: ValidationInfo) -> Any:
+        if is_nothing(value) and (meaning := cls.if_omitted.get(info.field_name or "")):
+            raise ValueError(f"has no value; give it one, or remove the key for {meaning}")
+        return value
 
 
 def read_number(value: object) -> object:

@@ -24,7 +24,7 @@ from overweave.core.model import ENCRYPTED, MTU_OPTION, Fleet
 from overweave.core.printable import one_line
 
 from . import address_ranges
-from .fields import Choice, Flag, HostName, Model, Mtu, Name, Net, Number, Text, read_word
+from .fields import CautiousModel, Choice, Flag, HostName, Model, Mtu, Name, Net, Number, Text, read_word
 
 INTERFACE = r"^[A-Za-z0-9][A-Za-z0-9_-]{0,14}$"
 MODES = {MACVLAN: ("bridge", "private", "vepa", "passthru"), IPVLAN: ("l2", "l3", "l3s")}
@@ -83,7 +83,9 @@ def _as_given_subnet(value: object) -> object:
 _Subnet = Annotated[GivenSubnet, BeforeValidator(_as_given_subnet, json_schema_input_type=GivenSubnet | Net)]
 
 
-class GivenNetwork(Model):
+class GivenNetwork(CautiousModel):
+    if_omitted = {"hosts": "all hosts"}
+
     driver: Annotated[Literal["overlay", "bridge", "macvlan", "ipvlan"], Choice]
     hosts: Annotated[list[HostName], Field(min_length=1)] | None = None
     subnets: list[_Subnet] = []

@@ -7,7 +7,15 @@ from collections.abc import Iterator, Sequence
 from ipaddress import ip_network
 from typing import Annotated, Any
 
-from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, field_validator
+from pydantic import (
+    AfterValidator,
+    BaseModel,
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    ValidationInfo,
+    field_validator,
+)
 
 from overweave.agent import policy
 from overweave.agent.policy import Allow, Ports, Rule, label_term, name_term
@@ -24,8 +32,10 @@ MOST_ITEMS, MOST_CHARACTERS = 1000, 1000
 def parse_ports(text: str) -> Ports:
     """Raises `ValueError`."""
     shown = one_line(text, 60)
-    if usual := re.fullmatch(r"([0-9-]+)(?:/(tcp|udp))?", text):
-        raise ValueError(f"'{shown}' has to begin with its protocol: write {usual[2] or 'tcp'}/{usual[1]}")
+    if dockers := re.fullmatch(r"([0-9-]+)/(tcp|udp)", text):
+        text = f"{dockers[2]}/{dockers[1]}"
+    elif re.fullmatch(r"[0-9-]+", text):
+        raise ValueError(f"'{shown}' has to begin with its protocol: write tcp/{shown}")
     match = re.fullmatch(r"icmp|(tcp|udp)(?:/([0-9]{1,9})(?:-([0-9]{1,9}))?)?", text)
     if not match:
         raise ValueError(f"'{shown}' is no port such as tcp/5432, udp/8000-8100, tcp or icmp")
@@ -82,9 +92,14 @@ class _Strict(BaseModel):
 
     @field_validator("*", mode="before")
     @classmethod
-    def _has_value(cls, value: Any) -> Any:
+    def _has_value(cls, value: Any, info: ValidationInfo) -> Any:
         if is_nothing(value):
-            raise ValueError("has no value")
+            advice = "; `allow: []` allows nothing" if info.field_name == "allow" else ""
+            raise ValueError(f"has no value{advice}")
+        if isinstance(value, list) and info.field_name in ("to", "from_"):
+            raise ValueError(
+                "must be one mapping such as {label: role=db}; write an entry for each of the list"
+            )
         return value
 
 
@@ -111,6 +126,12 @@ class GivenRule(_Strict):
     to: GivenSelector | None = None
     from_: GivenSelector | None = Field(None, alias="from")
     allow: Annotated[list[GivenAllow], Field(max_length=policy.MOST_RULES)]
+
+
+def require_rule_list(value: object) -> object:
+    if not isinstance(value, list):
+        raise ValueError("must be a list of rules, each after a dash; `policy: []` removes the policy")
+    return value
 
 
 def build_policy(given: Sequence[GivenRule], hosts: Sequence[str]) -> tuple[Rule, ...]:

@@ -48,7 +48,7 @@ from .hosts_option import split_target
 from .monitor import FlagOrMonitor, GivenMonitor
 from .networks import INTERFACE, GivenContainer, GivenNetwork, GivenSubnet
 from .plain import PLAIN_HOST
-from .policy import GivenAllow, GivenPeer, GivenRule, GivenSelector
+from .policy import GivenAllow, GivenPeer, GivenRule, GivenSelector, require_rule_list
 
 IMAGE = r"^[a-z0-9][a-zA-Z0-9_./:@-]{0,254}$"
 CALENDAR = r"[A-Za-z0-9*][A-Za-z0-9*.,:/~_ +-]{1,79}"
@@ -223,10 +223,14 @@ class GivenSwarm(Model):
     autolock: Flag | None = None
 
 
+def _read_prefix_length(value: object) -> object:
+    return value.removeprefix("/") if isinstance(value, str) else value
+
+
 class GivenRouted(Model):
     mode: Annotated[Literal["vxlan", "direct", "flannel"], Choice] | None = None
     port: Annotated[Number, Field(ge=1024, le=49151)] | None = None
-    slice: Annotated[Number, Field(ge=16, le=28)] | None = None
+    slice: Annotated[Number, Field(ge=16, le=28), BeforeValidator(_read_prefix_length)] | None = None
 
 
 class GivenTunnel(Model):
@@ -258,7 +262,9 @@ class GivenInventory(Model):
     store: GivenStore = GivenStore()
     swarm: GivenSwarm = GivenSwarm()
     routed: GivenRouted = GivenRouted()
-    policy: Annotated[list[GivenRule], Field(max_length=MOST_RULES)] | None = None
+    policy: (
+        Annotated[list[GivenRule], Field(max_length=MOST_RULES), BeforeValidator(require_rule_list)] | None
+    ) = None
     bgp: NoOrBgp | None = None
     images: GivenImages = GivenImages()
     networks: dict[Name, GivenNetwork] | None = None

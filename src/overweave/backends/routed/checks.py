@@ -55,7 +55,7 @@ class RoutedChecks(Checks):
         return {FIRST: (doctor.hosts, doctor.peers, doctor.policies, _bgp_faults)}
 
     def preflight_in_doctor(self) -> Sequence[Check]:
-        return (flannel.faults, policy.foreign_marks)
+        return (flannel.faults, policy.foreign_marks, policy.check_wanted_selectors)
 
     def ports(self, facts: FleetFacts) -> Sequence[Need]:
         matters = "containers would not resolve the names of those on other hosts"

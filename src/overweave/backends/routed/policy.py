@@ -5,12 +5,16 @@ from __future__ import annotations
 import hashlib
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from functools import cache, partial
 
-from overweave.agent.policy import HOSTS, Allow, Rule, describe, policy_text, selectors_of, terms_of
+from overweave.agent.policy import HOSTS, INGRESS, Allow, Rule, describe, policy_text, terms_of
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import Fleet
+from overweave.core.policy_access import SelectorIndex, list_new_access
 from overweave.core.printable import one_line
 from overweave.overlay.preflight.kernel import advise_modules
+from overweave.remote.facts.engine import Container
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.routed import GATE_FILE, POLICY
@@ -18,8 +22,7 @@ from overweave.remote.steps import some
 from overweave.remote.steps.policy import SetPolicy, gate_unit
 
 from . import slices
-
-MOST_WARNINGS = 10
+from .policy_mistakes import check_entries, check_selectors
 
 
 def wanted_rules(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[Rule, ...]:
@@ -43,6 +46,8 @@ def changes(facts: FleetFacts) -> dict[str, SetPolicy]:
     text = policy_text(rules) if rules else ""
     files = {POLICY: text, GATE_FILE: gate_unit()} if rules else {}
     wanted = {path: hashlib.sha256(content.encode()).hexdigest() for path, content in files.items()}
+    running = [(host, one.name, terms) for host, one, terms in _list_attached(facts) if one.running]
+    compare = cache(partial(list_new_access, containers={terms for _, _, terms in running}))
     steps = {}
     for name in facts.fleet.names:
         agent = facts.hosts[name].routed
@@ -50,7 +55,39 @@ def changes(facts: FleetFacts) -> dict[str, SetPolicy]:
         if found != wanted or (rules and not agent.gate_enabled):
             why = _difference(agent.policy, rules)
             steps[name] = SetPolicy(name, why, text, len(rules), POLICY in found)
+            if agent.there and agent.policy != rules:
+                local = {container: terms for host, container, terms in running if host == name}
+                steps[name] = replace(
+                    steps[name],
+                    gained=tuple(compare(agent.policy, rules)),
+                    lost=tuple(compare(rules, agent.policy)),
+                    unprotected=tuple(
+                        sorted(_find_protected(agent.policy, local) - _find_protected(rules, local))
+                    ),
+                )
     return steps
+
+
+def _list_attached(facts: FleetFacts) -> list[tuple[str, Container, frozenset[str]]]:
+    """List the users' containers on the network, each with its host and its terms."""
+    return [
+        (name, one, terms)
+        for name in facts.fleet.names
+        for one in facts.hosts[name].containers
+        if facts.fleet.network.name in one.networks and (terms := terms_of(one.name, one.labels))
+    ]
+
+
+def _find_protected(rules: tuple[Rule, ...], containers: Mapping[str, frozenset[str]]) -> set[str]:
+    """Return the containers that not everybody may reach."""
+    limiting = [rule for rule in rules if rule.direction == INGRESS]
+    selected = SelectorIndex({rule.selector for rule in limiting})
+    opened = SelectorIndex({rule.selector for rule in limiting if Allow() in rule.allow})
+    return {
+        name
+        for name, terms in containers.items()
+        if selected.find_matching(terms) and not opened.find_matching(terms)
+    }
 
 
 def _difference(old: tuple[Rule, ...], new: tuple[Rule, ...]) -> str:
@@ -78,30 +115,11 @@ def findings(facts: FleetFacts) -> Iterator[Finding]:
         if not machine.kernel.bridge_filter:
             fix = advise_modules(facts.hosts[name], "br_netfilter")
             yield error("policy.module", "a policy needs the kernel module br_netfilter", fix=fix, host=name)
-    attached = [
-        (name, one, terms_of(one.name, one.labels))
-        for name in facts.fleet.names
-        for one in facts.hosts[name].containers
-        if network in one.networks
-    ]
-    present = frozenset().union(*(terms for _, _, terms in attached))
-
-    def matches_any(selector: tuple[str, ...]) -> bool:
-        return present.issuperset(selector) and any(terms.issuperset(selector) for _, _, terms in attached)
-
-    idle = [
-        f"rule {number}: {one_line(describe(selector), 100)} matches no container on {network}"
-        for number, rule in enumerate(rules if not others else (), 1)
-        for selector in dict.fromkeys(selectors_of([rule]))
-        if not matches_any(selector)
-    ]
-    if len(idle) > MOST_WARNINGS:
-        idle[MOST_WARNINGS - 1 :] = [f"{len(idle) - MOST_WARNINGS + 1} more selectors match no container"]
-    for seen in idle:
-        yield warning("policy.selector", seen, fix="check its spelling; it applies to later containers, too")
-    selectors = {rule.selector for rule in rules if matches_any(rule.selector)}
-    for name, one, terms in attached:
-        if len(one.networks) > 1 and any(terms.issuperset(selector) for selector in selectors):
+    yield from check_wanted_selectors(facts)
+    yield from check_entries(rules, facts.fleet.network.subnet)
+    selectors = SelectorIndex({rule.selector for rule in rules})
+    for name, one, terms in _list_attached(facts):
+        if len(one.networks) > 1 and selectors.find_matching(terms):
             more = some(one_line(other, 60) for other in one.networks if other != network)
             yield warning(
                 "policy.networks",
@@ -110,6 +128,17 @@ def findings(facts: FleetFacts) -> Iterator[Finding]:
                 fix="take the container off the other networks, unless that is intended",
                 host=name,
             )
+
+
+def check_wanted_selectors(facts: FleetFacts) -> Iterator[Finding]:
+    """Report selectors without a container. A run that only keeps the hosts' policy is not refused."""
+    return check_selectors(
+        wanted_rules(facts.fleet, facts.hosts),
+        {terms for _, _, terms in _list_attached(facts)},
+        facts.fleet.network.name,
+        refuse=facts.fleet.policy is not None,
+        has_all_hosts=not slices.unnamed(facts) and all(host.running for host in facts.hosts.values()),
+    )
 
 
 def foreign_marks(facts: FleetFacts) -> Iterator[Finding]:

@@ -88,7 +88,7 @@ def _step(step: Step) -> Data:
     if isinstance(step, WriteFile):
         values |= keys(step, "path content previous")
     if isinstance(step, SetPolicy):
-        values |= keys(step, "cuts unread")
+        values |= keys(step, "cuts unread gained lost unprotected")
     if isinstance(step, PutKeys):
         values["keys"] = [keys(it, "key", old=_decoded(it.old), new=_decoded(it.new)) for it in step.writes]
     return values

@@ -11,7 +11,9 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from overweave.agent.policy import Rule
 from overweave.core.model import Access, Fleet, Host
+from overweave.core.policy_access import describe_rule
 from overweave.core.printable import one_line
 from overweave.core.wording import counted
 from overweave.inventory.load import Inventory
@@ -19,6 +21,7 @@ from overweave.inventory.load import Inventory
 ACCESS = ("user", "port", "key", "known_hosts", "jump", "proxy_command")
 COLUMNS: tuple[str, ...] = ("address", "user", "port", "jump", "proxy_command", "key", "known_hosts")
 COLUMNS += ("advertise", "zone", "store", "manager", "endpoint")
+SETTINGS = ("backend", "network", "swarm", "routed", "bgp", "check", "monitor", "open_firewall")
 MOST = 500
 """The most hosts in the table. Nobody reads more, and a thousand take a second."""
 
@@ -26,7 +29,7 @@ MOST = 500
 def given_data(read: Inventory, fleet: Fleet) -> dict[str, Any]:
     """Has only keys that the inventory gives."""
     data: dict[str, Any] = {"hosts": {host.name: _host_data(host, read) for host in fleet.hosts}}
-    entries = read.given.model_dump(mode="json", exclude_unset=True) if read.given else {}
+    entries = read.given.model_dump(mode="json", exclude_unset=True, by_alias=True) if read.given else {}
     if "networks" in entries:
         data["networks"] = {
             name: {key: network[key] for key in ("labels", "options") if key in network}
@@ -36,7 +39,15 @@ def given_data(read: Inventory, fleet: Fleet) -> dict[str, Any]:
     backup = store.pop("backup", {})
     underlay = entries.get("underlay")
     sections = (("store", store), ("backup", backup), ("underlay", underlay))
-    return data | {key: value for key, value in sections if value}
+    data |= {key: value for key, value in sections if value}
+    data |= {key: entries[key] for key in SETTINGS if key in entries}
+    if fleet.bgp and not fleet.bgp.routers:
+        data["bgp"] = False
+    if fleet.monitor and not (fleet.monitor.on and data.get("monitor")):
+        data["monitor"] = fleet.monitor.on
+    if fleet.policy is not None:
+        data["policy"] = entries["policy"]
+    return data
 
 
 def given_text(read: Inventory, fleet: Fleet) -> RenderableType:
@@ -61,13 +72,25 @@ def _sections(read: Inventory, fleet: Fleet) -> Iterator[RenderableType]:
     yield table
     if len(hosts) > MOST:
         yield Text(f"and {len(hosts) - MOST} more, which --json has")
-    for title, section in ((key, data[key]) for key in ("store", "backup", "underlay") if key in data):
+    for title, section in (
+        (key, data[key]) for key in ("store", "backup", "underlay", *SETTINGS) if key in data
+    ):
         yield Text.assemble((f"{title}: ", "bold"), _plain_text(section))
     for name, network in data.get("networks", {}).items():
         settings = "; ".join(f"{key} {_plain_text(value)}" for key, value in network.items() if value)
         yield Text.assemble((f"network {one_line(name)}", "bold"), f": {settings}" if settings else "")
+    if fleet.policy is not None:
+        yield from _list_rules(fleet.policy)
     for error in (*read.unusable.values(), *read.left_out.values()):
         yield Text(f"left out: {one_line(error.message)}", style="yellow")
+
+
+def _list_rules(rules: Sequence[Rule]) -> Iterator[Text]:
+    yield Text.assemble(("policy: ", "bold"), counted(len(rules), "rule") if rules else "none")
+    for number, rule in enumerate(rules[:MOST], 1):
+        yield from (Text(f"  rule {number}: {line}") for line in describe_rule(rule))
+    if len(rules) > MOST:
+        yield Text(f"  and {len(rules) - MOST} more, which --json has")
 
 
 def common_values(hosts: Sequence[Mapping[str, Any]]) -> dict[str, Any]:

@@ -27,7 +27,7 @@ from overweave.remote.facts.audit_log import AuditLog, Entry
 from overweave.remote.steps import Plan, RestartEngine, Step, WriteFile
 from overweave.remote.steps.packages import hosts_getting_docker
 
-from . import cuts
+from . import access, cuts
 from .summed_up import folded, in_json, listed, more, named, shortened, split, worst_first
 from .terminal import Hanging, hung, plain_table
 from .terminal import console as console
@@ -92,6 +92,7 @@ def _summary(result: Plan) -> Iterator[Text]:
     for what, names in restarts.items():
         yield Text(f"{what}: {names or 'none'}", style="yellow" if names else "")
     yield from (Text(sentence, style="bold") for sentence in describe_deleted(result))
+    yield from access.list_changes(result)
     yield from cuts.lines(result)
     if LOUDNESS.get() is not Loudness.VERBOSE and any(map(_difference, result.steps)):
         yield Text("--verbose shows what changes in files", style="dim")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Mapping
 from dataclasses import field
@@ -74,6 +75,11 @@ def policy_of(text: str) -> tuple[Rule, ...]:
         return parse_policy(text) if text else ()
     except ValueError:
         return CLOSED
+
+
+def digest_policy(text: str) -> str:
+    """Return what tells policies apart in plans and audit logs: the start of their file's SHA-256."""
+    return hashlib.sha256(text.encode()).hexdigest()[:12]
 
 
 def _unheard(text: str) -> dict[int, str]:

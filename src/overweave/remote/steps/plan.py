@@ -41,7 +41,7 @@ class Plan:
     @property
     def digest(self) -> str:
         """Identifies the plan in an audit log."""
-        return hashlib.sha256(repr(self).encode()).hexdigest()[:16]
+        return hashlib.sha256(repr((self, *map(str, self.steps))).encode()).hexdigest()[:16]
 
     @property
     def steps(self) -> tuple[Step, ...]:

@@ -8,7 +8,17 @@ from dataclasses import field
 from overweave.core.command import Change, change_script
 from overweave.core.frozen import frozen
 from overweave.core.render import render
-from overweave.remote.facts.routed import GATE, GATE_FILE, NAME, POLICY, RUN_FOLDER, START, UNIT
+from overweave.core.wording import counted
+from overweave.remote.facts.routed import (
+    GATE,
+    GATE_FILE,
+    NAME,
+    POLICY,
+    RUN_FOLDER,
+    START,
+    UNIT,
+    digest_policy,
+)
 from overweave.remote.undo import UndoRecord, files_aside, files_back
 
 from .files import FileStep, write_file
@@ -76,18 +86,22 @@ class Cut:
 class SetPolicy(FileStep):
     """Write the policy's ``text``, or remove it if that is "", and wait until the kernel enforces that.
     ``there``: the host has one now. ``cuts`` are this host's connections that it forbids, and ``unread``
-    says why there may be more."""
+    says why there may be more. ``gained`` and ``lost`` describe the access that changes, and ``unprotected``
+    are this host's running containers that everybody may reach afterwards."""
 
     text: str = field(repr=False)
     rules: int
     there: bool = False
     cuts: tuple[Cut, ...] = field(default=(), compare=False, repr=False)
     unread: str = field(default="", compare=False, repr=False)
+    gained: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    lost: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    unprotected: tuple[str, ...] = field(default=(), compare=False, repr=False)
 
     def __str__(self) -> str:
         if not self.text:
             return "remove the policy, so that every container reaches every other"
-        return f"enforce a policy of {self.rules} rule{'s' * (self.rules != 1)}"
+        return f"enforce a policy of {counted(self.rules, 'rule')}, digest {digest_policy(self.text)}"
 
     def change(self) -> Change:
         if self.text:

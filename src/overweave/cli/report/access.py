@@ -1,0 +1,36 @@
+"""Shows the access that the policy of a plan adds and removes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from rich.text import Text
+
+from overweave.core.grouping import grouped
+from overweave.remote.steps import Plan, some
+from overweave.remote.steps.policy import SetPolicy
+
+from .summed_up import listed, more, named, split
+
+
+def _find_steps(plan: Plan) -> list[SetPolicy]:
+    return [step for step in plan.steps if isinstance(step, SetPolicy)]
+
+
+def list_changes(plan: Plan) -> Iterator[Text]:
+    """Yield the lines for a plan's summary. Hosts that had different policies are listed apart."""
+    steps = [step for step in _find_steps(plan) if step.gained or step.lost]
+    for (gained, lost), hosts in grouped(((step.gained, step.lost), step.host) for step in steps).items():
+        yield Text(f"access that changes on {named(hosts)}:")
+        for sign, lines, style in (("+", gained, "bold yellow"), ("-", lost, "")):
+            shown, left = split(lines)
+            yield from (Text(f"  {sign} {line}", style=style) for line in shown)
+            yield from more(len(left), f"with {sign}")
+    if unprotected := [f"{name} on {step.host}" for step in steps for name in step.unprotected]:
+        yield Text(f"running containers that lose all protection: {listed(unprotected)}", style="bold yellow")
+
+
+def describe_widening(plan: Plan) -> str:
+    """Return a sentence about the access that a plan adds; "" if it adds none."""
+    gained = dict.fromkeys(line for step in _find_steps(plan) for line in step.gained)
+    return f"The policy allows more than before: {some(gained)}." if gained else ""

@@ -1,0 +1,170 @@
+"""Compares two policies by the access that they allow, whatever the form of their rules. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from ipaddress import ip_network
+
+from overweave.agent.policy import (
+    ANYBODY,
+    CONTAINERS,
+    EGRESS,
+    EVERY,
+    HOSTS,
+    INGRESS,
+    PROTOCOLS,
+    RANGES,
+    Allow,
+    Ports,
+    Rule,
+    describe,
+)
+
+from .grouping import grouped
+from .printable import one_line
+
+Selector = tuple[str, ...]
+Peer = tuple[str, tuple[str, ...]]
+"""The kind and the values of an `Allow`, with at most one host or range."""
+ALL_PORTS = [Ports(protocol) for protocol in (*PROTOCOLS, "other protocols")]
+
+
+class SelectorIndex:
+    """Finds the selectors that match some terms, without trying all of them."""
+
+    def __init__(self, selectors: Collection[Selector]) -> None:
+        counts = Counter(term for selector in selectors for term in selector)
+        self._by_rarest_term = grouped((min(one, key=counts.__getitem__), one) for one in selectors)
+
+    def find_matching(self, terms: Collection[str]) -> list[Selector]:
+        # Whatever has the label role=db also has the label role.
+        implied = {EVERY, *terms, *(term.partition("=")[0] for term in terms)}
+        candidates = (one for term in sorted(implied) for one in self._by_rarest_term.get(term, ()))
+        return [selector for selector in candidates if implied.issuperset(selector)]
+
+
+class _Grants:
+    """The ports that some entries of ``allow`` open, by peer."""
+
+    def __init__(self, allows: Iterable[Allow]) -> None:
+        self.ports = grouped(
+            (peer, span)
+            for allow in allows
+            for peer in _split_peers(allow)
+            for span in allow.ports or ALL_PORTS
+        )
+        self._index = SelectorIndex([values for kind, values in self.ports if kind == CONTAINERS])
+
+    def find_ports(self, peer: Peer) -> list[Ports]:
+        """Return the ports that are open to a peer, also as a part of a larger one."""
+        kind, values = peer
+        covering: list[Peer] = [(ANYBODY, ())]
+        if kind == CONTAINERS:
+            covering += [(kind, selector) for selector in self._index.find_matching(values)]
+        elif kind == HOSTS:
+            covering += [peer, (kind, ())]
+        elif kind == RANGES:
+            network = ip_network(values[0])
+            covering += [(kind, (str(network.supernet(bits)),)) for bits in range(network.prefixlen + 1)]
+        return [span for one in covering for span in self.ports.get(one, ())]
+
+
+class _DirectedRules:
+    """The rules of one direction."""
+
+    def __init__(self, rules: Iterable[Rule], direction: str) -> None:
+        by_selector = grouped((rule.selector, rule) for rule in rules if rule.direction == direction)
+        self.grants = {
+            selector: _Grants(allow for rule in alike for allow in rule.allow)
+            for selector, alike in by_selector.items()
+        }
+        self.index = SelectorIndex(self.grants)
+
+    def find_grants(self, terms: Collection[str]) -> list[_Grants]:
+        return [self.grants[selector] for selector in self.index.find_matching(terms)] or [_Grants([Allow()])]
+
+
+def list_new_access(
+    old: Sequence[Rule], new: Sequence[Rule], containers: Collection[frozenset[str]] = ()
+) -> list[str]:
+    """List what the ``new`` rules allow and the ``old`` ones don't, as in ``anybody -> role=db tcp/80``.
+
+    ``containers`` are the terms of those that run. One that two selectors match may gain access that neither
+    selector gains alone.
+    """
+    lines = []
+    for direction in (INGRESS, EGRESS):
+        before, after = _DirectedRules(old, direction), _DirectedRules(new, direction)
+        named = SelectorIndex({*before.grants, *after.grants})
+        combined = {tuple(sorted(set().union(*named.find_matching(terms)))) for terms in containers}
+        subjects = sorted({*before.grants, *after.grants, *combined} - {()})
+        gains = {one: _find_gains(before.find_grants(one), after.find_grants(one)) for one in subjects}
+        for subject in subjects:
+            # Two spellings of one selector match each other, and must not both be left out.
+            matching = named.find_matching(subject)
+            wider = [gains[other] for other in matching if subject not in named.find_matching(other)]
+            for peer, ports in gains[subject].items():
+                if not any(other.get(peer) == ports for other in wider):
+                    lines.append(_describe_access(direction, subject, peer, ports))
+    return lines
+
+
+def _find_gains(before: Sequence[_Grants], after: Sequence[_Grants]) -> dict[Peer, list[Ports]]:
+    changed = [grants for grants in after if not any(grants.ports == old.ports for old in before)]
+    allowed = grouped((peer, span) for one in changed for peer, spans in one.ports.items() for span in spans)
+    gains = {
+        peer: _subtract_ports(spans, [span for grants in before for span in grants.find_ports(peer)])
+        for peer, spans in allowed.items()
+    }
+    return {peer: spans for peer, spans in gains.items() if spans}
+
+
+def _subtract_ports(spans: Sequence[Ports], taken: Sequence[Ports]) -> list[Ports]:
+    left = []
+    holes = sorted(set(taken))
+    for protocol, first, last in sorted(set(spans).difference(taken)):
+        for hole in holes:
+            if hole.protocol == protocol and hole.first <= last and hole.last >= first:
+                # No connection has the port 0.
+                if hole.first > max(first, 1):
+                    left.append(Ports(protocol, max(first, 1), hole.first - 1))
+                first = hole.last + 1
+        if first <= last:
+            left.append(Ports(protocol, first, last))
+    return left
+
+
+def _split_peers(allow: Allow) -> list[Peer]:
+    if allow.kind in (HOSTS, RANGES) and allow.values:
+        return [(allow.kind, (value,)) for value in allow.values]
+    return [(allow.kind, allow.values)]
+
+
+def describe_rule(rule: Rule) -> Iterator[str]:
+    """Yield what a rule allows, in the form of `list_new_access`."""
+    for peer, ports in _Grants(rule.allow).ports.items():
+        yield _describe_access(rule.direction, rule.selector, peer, ports)
+    if not rule.allow:
+        yield _describe_access(rule.direction, rule.selector, ("nobody", ()), ())
+
+
+def _describe_access(direction: str, selector: Selector, peer: Peer, ports: Sequence[Ports]) -> str:
+    ends = _describe_peer(peer), _describe_peer((CONTAINERS, selector))
+    client, server = ends if direction == INGRESS else ends[::-1]
+    if Ports("other protocols") in ports:
+        closed = ", ".join(map(str, _subtract_ports(ALL_PORTS, ports)))
+        listed = f"all ports except {closed}" if closed else "all ports"
+    else:
+        listed = ", ".join(map(str, ports))
+    return one_line(f"{client} -> {server} {listed}".strip(), 500)
+
+
+def _describe_peer(peer: Peer) -> str:
+    kind, values = peer
+    if kind == CONTAINERS:
+        parts = (describe([term]) for term in values if term != EVERY or len(values) == 1)
+        return " and ".join(part.removeprefix("label ") if "=" in part else part for part in parts)
+    if kind == HOSTS:
+        return f"host {values[0]}" if values else "all hosts"
+    return values[0] if values else kind
