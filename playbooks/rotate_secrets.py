@@ -5,9 +5,11 @@ When: they may have leaked.
 
 Before: name all hosts; any other would be locked out.
 
-What it does: checks the swarm or Consul. Runs `rotate-join-tokens` in a swarm, or `rotate-gossip-key` for
-Consul. Then runs `rotate-certificates`, which also replaces the tunnel's keys, and with Consul may restart
-engines. A swarm's unlock key stays, because you have to save a new one: see `rotate-unlock-key`.
+What it does: checks the fleet. Runs `rotate-join-tokens` in a swarm, or `rotate-gossip-key` for Consul, and
+replaces the monitors' key. Then runs `rotate-certificates`, which also replaces the tunnel's keys, and with
+Consul may restart engines. A swarm's unlock key stays, because you have to save a new one: see
+`rotate-unlock-key`. A routed network has no certificates: its agents, monitors and tunnel get new keys, and
+nothing restarts.
 
 Where it stops: at an unhealthy swarm or store, or at a failed health gate. With Consul,
 `overweave deploy-overlay` finishes an interrupted rotation.
@@ -30,26 +32,34 @@ def rotate_secrets(
     dry_run: bool = False,
 ) -> None:
     """
-    Replace the join tokens or the gossip key, and all certificates, and prove the overlay.
+    Replace the fleet's keys, join tokens and certificates, and prove the overlay.
 
     Example: fab runbook.rotate-secrets --batch 1 -H host1,host2
     """
-    in_swarm = cache(lambda: runbook.uses_swarm(c, inventory))
+    backend = cache(lambda: runbook.find_backend(c, inventory))
 
     def check() -> None:
-        (runbook.status if in_swarm() else runbook.store_status)(c, inventory=inventory)
+        (runbook.status if backend() in ("swarm", "routed") else runbook.store_status)(c, inventory=inventory)
 
-    def replace_key() -> None:
-        (runbook.rotate_join_tokens if in_swarm() else runbook.rotate_gossip_key)(c, inventory=inventory)
+    def replace_keys() -> None:
+        if backend() == "swarm":
+            runbook.rotate_join_tokens(c, inventory=inventory)
+        elif backend() != "routed":
+            runbook.rotate_gossip_key(c, inventory=inventory)
+        runbook.rotate_agent_keys(c, inventory, tunnel=backend() == "routed")
+
+    def replace_certificates() -> None:
+        if backend() == "routed":
+            runbook.prove(c, inventory)
+        else:
+            runbook.rotate_certificates(c, inventory=inventory, batch=batch, yes=yes)
 
     runbook.follow(
         [
-            runbook.Step("look", "check the swarm or the store", check),
-            runbook.Step("gossip-key", "replace a swarm's join tokens, or Consul's gossip key", replace_key),
+            runbook.Step("look", "check the swarm, the store or the agents", check),
+            runbook.Step("gossip-key", "replace the join tokens and the keys that hosts share", replace_keys),
             runbook.Step(
-                "certificates",
-                "replace the CA and all certificates",
-                lambda: runbook.rotate_certificates(c, inventory=inventory, batch=batch, yes=yes),
+                "certificates", "replace the CA and any certificates, and prove", replace_certificates
             ),
         ],
         from_step,

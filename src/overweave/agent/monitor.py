@@ -14,6 +14,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from .fleet_keys import KeyFiles
 from .loop import Loop
 from .monitor_output import Output
 from .monitor_peers import answer, fetch
@@ -22,7 +23,7 @@ from .monitor_state import metrics
 from .monitor_surveys import Surveys
 from .records import NO_PEER, Host, Listing, Result, Settings, parse
 from .server import Server
-from .service import end_with_any_thread, notify, read_key
+from .service import end_with_any_thread, notify
 from .survey import Surveyor
 
 if TYPE_CHECKING:
@@ -43,8 +44,8 @@ class Config(NamedTuple):
 
 
 class Monitor:
-    def __init__(self, config_path: str, key: bytes, folder: str) -> None:
-        self._config_path, self._key, self._written = config_path, key, 0
+    def __init__(self, config_path: str, keys: KeyFiles, folder: str) -> None:
+        self._config_path, self._keys, self._written = config_path, keys, 0
         self._config = config = _read(config_path)
         self._host = config.settings.host
         self._surveys = Surveys(Surveyor(self._host).survey)
@@ -55,8 +56,7 @@ class Monitor:
     def run(self) -> None:
         config, scraping, peers = self._config, Loop(), Loop()
         _listen(scraping, config.address, config.port, partial(http, lambda: metrics(self._output.state)))
-        tell = partial(answer, self._key, self._host, self._surveys.listing)
-        _listen(peers, config.settings.own.inner_address, config.peer_port, tell)
+        _listen(peers, config.settings.own.inner_address, config.peer_port, self._answer_peer)
         self._watch_rounds(scraping)
         for loop in (scraping, peers):
             threading.Thread(target=loop.run, daemon=True).start()
@@ -74,6 +74,12 @@ class Monitor:
         finally:
             self._output.stop()
 
+    def _answer_peer(self, request: bytes) -> bytes | None:
+        for key in self._keys.read():
+            if reply := answer(key, self._host, self._surveys.listing, request):
+                break
+        return reply
+
     def _follow_settings(self) -> None:
         """Hosts come and go without a restart, which would leave a gap in the verdict."""
         if (written := os.stat(self._config_path).st_ctime_ns) != self._written:
@@ -88,7 +94,7 @@ class Monitor:
         def ask(host: Host) -> None:
             port = self._config.peer_port
             try:
-                listings[host.name] = fetch(self._key, host, port, seconds)
+                listings[host.name] = fetch(self._keys.read()[0], host, port, seconds)
             except (OSError, ValueError) as e:
                 why = str(getattr(e, "strerror", None) or e).lower()
                 problems[host.name] = f"no answer from its monitor at {host.inner_address}, TCP {port}: {why}"
@@ -140,4 +146,4 @@ def main(config_path: str, key_path: str, folder: str) -> None:
     """``folder`` gets the state after each round, for `fab watch`."""
     end_with_any_thread()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-    Monitor(config_path, read_key(key_path), folder).run()
+    Monitor(config_path, KeyFiles(key_path), folder).run()

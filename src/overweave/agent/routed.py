@@ -20,6 +20,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from .dns_server import Threads
+from .fleet_keys import KeyFiles
 from .loop import Loop
 from .policy import POLICY_FILE, Policy, read_policy
 from .policy_enforcer import Enforcer, View, close_gate, is_enforced
@@ -37,7 +38,7 @@ from .routed_path import converge, gaps
 from .routed_peers import Publisher, Subscription
 from .routed_run_files import saved
 from .routed_saved_lists import confirm_list, create_folder, load_list, save_list
-from .service import end_with_any_thread, notify, read_key
+from .service import end_with_any_thread, notify
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -54,10 +55,11 @@ containers' sockets: in a crash loop, queries would wait in them for ever."""
 
 
 class Agent:
-    def __init__(self, config: Config, key: bytes) -> None:
+    def __init__(self, config: Config, key_files: KeyFiles) -> None:
         """Raises `OSError` if a port is taken."""
         self._helper = Helper(config)
-        self._config, self._key, self._loop = config, key, Loop()
+        self._config, self._loop = config, Loop()
+        self._read_keys, self._keys = key_files.read, key_files.read()
         self._calls: queue.SimpleQueue[Callable[[], object]] = queue.SimpleQueue()
         self._woken, self._waker = socket.socketpair()
         # Other threads read these, so they are replaced, and never changed.
@@ -75,12 +77,12 @@ class Agent:
         idle = 1 + len(config.peers) // PEERS_FOR_A_KEEPALIVE
         self._subscriptions = {
             peer.number: Subscription(
-                self._loop, key, config.number, peer, PEER_PORT, idle, partial(self._hear, peer)
+                self._loop, key_files.read, config.number, peer, PEER_PORT, idle, partial(self._hear, peer)
             )
             for peer in config.peers
         }
         try:
-            self._publisher = Publisher(self._loop, key, config.own, PEER_PORT, self._greet)
+            self._publisher = Publisher(self._loop, key_files.read, config.own, PEER_PORT, self._greet)
         except OSError as e:
             raise OSError(f"can't listen at {config.own.address}, port {PEER_PORT}: {e.strerror}") from e
         self._keeper = Keeper(config, self._all_parts, self._state)
@@ -131,7 +133,15 @@ class Agent:
         notify("WATCHDOG=1")
         self._loop.after(WATCHDOG_SECONDS, self._feed_watchdog)
 
+    def _follow_keys(self) -> None:
+        keys = self._read_keys()
+        self._publisher.close_retired(keys)
+        for subscription in self._subscriptions.values():
+            subscription.close_retired(keys)
+        self._keys = keys
+
     def _tick(self) -> None:
+        self._follow_keys()
         for peer in self._config.peers:
             if not (self._subscriptions[peer.number].problem and peer.number in self._containers):
                 confirm_list(peer)
@@ -263,7 +273,7 @@ def main(config_path: str, key_path: str, verb: str = "serve") -> int:
             close_gate(Policy(read_policy()[1], config))
             return 0
         end_with_any_thread()
-        Agent(config, read_key(key_path)).run()
+        Agent(config, KeyFiles(key_path)).run()
     except (OSError, ValueError) as e:
         print(e)
         return 1

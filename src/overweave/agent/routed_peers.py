@@ -30,7 +30,9 @@ from .server import listen
 from .sockets import family_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
+
+    ReadKeys = Callable[[], Sequence[bytes]]
 
 NONCE, MAC = 16, 32
 REQUEST = struct.Struct(f"!H{NONCE}s{MAC}s")
@@ -59,6 +61,7 @@ class Stream:
     """The lists that one publisher sends on one connection. Each end has one of these."""
 
     def __init__(self, key: bytes, publisher: int, challenge: bytes, nonce: bytes) -> None:
+        self.key = key
         self._sign = partial(_mac, key, b"list", publisher, challenge, nonce)
         self._count = 0
         self._buffer = bytearray()
@@ -90,7 +93,7 @@ class _Subscriber:
     """One that reads slowly gets only the latest list."""
 
     def __init__(self, loop: Loop, sock: socket.socket, stream: Stream) -> None:
-        self._loop, self._socket, self._stream = loop, sock, stream
+        self._loop, self._socket, self.stream = loop, sock, stream
         self._unsent, self._next = b"", b""
         loop.on_readable(sock, self.close)
 
@@ -101,7 +104,7 @@ class _Subscriber:
 
     def _write(self) -> None:
         if self._next and not self._unsent:
-            self._unsent, self._next = self._stream.frame(self._next), b""
+            self._unsent, self._next = self.stream.frame(self._next), b""
         try:
             with contextlib.suppress(BlockingIOError):
                 self._unsent = self._unsent[self._socket.send(self._unsent) :]
@@ -115,11 +118,11 @@ class _Subscriber:
 
 class Publisher:
     def __init__(
-        self, loop: Loop, key: bytes, own: Member, port: int, greeted: Callable[[int], bool]
+        self, loop: Loop, read_keys: ReadKeys, own: Member, port: int, greeted: Callable[[int], bool]
     ) -> None:
         """``greeted`` gets the number of each subscriber, and says whether it is a member. Raises `OSError`
         if the port is taken."""
-        self._loop, self._key, self._number, self._greeted = loop, key, own.number, greeted
+        self._loop, self._read_keys, self._number, self._greeted = loop, read_keys, own.number, greeted
         self._strangers: dict[socket.socket, bytes] = {}
         self._subscribers: dict[int, _Subscriber] = {}
         self._body = b""
@@ -130,6 +133,11 @@ class Publisher:
         self._body = body
         for subscriber in self._subscribers.values():
             subscriber.send(body)
+
+    def close_retired(self, keys: Sequence[bytes]) -> None:
+        """End the subscriptions that began with another key than these. Members subscribe again."""
+        for number in [number for number, one in self._subscribers.items() if one.stream.key not in keys]:
+            self._subscribers.pop(number).close()
 
     def _accept(self) -> None:
         for _ in range(BURST):
@@ -156,14 +164,13 @@ class Publisher:
             number, nonce, _ = REQUEST.unpack(asked)
         except (OSError, struct.error):
             return self._loop.close(sock)
-        right = request(self._key, self._number, challenge, number, nonce)
-        if not (hmac.compare_digest(asked, right) and self._greeted(number)):
+        expected = {key: request(key, self._number, challenge, number, nonce) for key in self._read_keys()}
+        key = next((key for key, right in expected.items() if hmac.compare_digest(asked, right)), None)
+        if not (key and self._greeted(number)):
             return self._loop.close(sock)
         if number in self._subscribers:
             self._subscribers[number].close()
-        self._subscribers[number] = _Subscriber(
-            self._loop, sock, Stream(self._key, self._number, challenge, nonce)
-        )
+        self._subscribers[number] = _Subscriber(self._loop, sock, Stream(key, self._number, challenge, nonce))
         return self._subscribers[number].send(self._body) if self._body else None
 
 
@@ -174,7 +181,7 @@ class Subscription:
     def __init__(
         self,
         loop: Loop,
-        key: bytes,
+        read_keys: ReadKeys,
         own: int,
         peer: Member,
         port: int,
@@ -182,7 +189,7 @@ class Subscription:
         tell: Callable[[bytes | None], None],
     ) -> None:
         """``idle``: seconds between keepalives."""
-        self._loop, self._key, self._own, self._peer, self._port = loop, key, own, peer, port
+        self._loop, self._read_keys, self._own, self._peer, self._port = loop, read_keys, own, peer, port
         self._idle, self._tell = idle, tell
         self._socket: socket.socket | None = None
         self._stream: Stream | None = None
@@ -209,6 +216,11 @@ class Subscription:
         if (error := sock.connect_ex((self._peer.address, self._port))) not in (0, errno.EINPROGRESS):
             self._lose(error, os.strerror(error))
 
+    def close_retired(self, keys: Sequence[bytes]) -> None:
+        """Subscribe again if the connection began with another key than these."""
+        if self._stream and self._stream.key not in keys:
+            self._lose(0, "the key has changed")
+
     def _give_up(self, sock: socket.socket) -> None:
         if sock is self._socket and not self._stream:
             self._lose(errno.ETIMEDOUT, "no answer")
@@ -218,9 +230,9 @@ class Subscription:
             if not (chunk := sock.recv(1 << 18)):
                 return self._lose(0, "it has closed the connection")
             if not self._stream:
-                nonce, number = os.urandom(NONCE), self._peer.number
-                self._stream = Stream(self._key, number, chunk, nonce)
-                return sock.sendall(request(self._key, number, chunk, self._own, nonce))
+                key, nonce, number = self._read_keys()[0], os.urandom(NONCE), self._peer.number
+                self._stream = Stream(key, number, chunk, nonce)
+                return sock.sendall(request(key, number, chunk, self._own, nonce))
             for body in self._stream.read(chunk):
                 self.problem, self._retry, self._lists = "", FIRST_RETRY, self._lists + 1
                 self._tell(body)

@@ -14,7 +14,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-LEAST_KEY_BYTES = 16
 FIRST_PASSED = 3
 
 
@@ -67,11 +66,3 @@ def end_with_any_thread() -> None:
         os._exit(1)
 
     threading.excepthook = crash
-
-
-def read_key(path: str) -> bytes:
-    with open(path, "rb") as file:
-        key = file.read().strip()
-    if len(key) < LEAST_KEY_BYTES:
-        raise SystemExit(f"the key in {path} is too short: delete it, and run `overweave deploy-overlay`")
-    return key

@@ -11,7 +11,7 @@ from rich.text import Text
 from overweave.backends.swarm.managers import promoted
 from overweave.cli.report import data, text
 from overweave.core.errors import UsageError
-from overweave.core.model import Fleet, Host
+from overweave.core.model import ETCD, Fleet, Host
 from overweave.core.wording import comma_list
 from overweave.hosts import membership
 from overweave.hosts.membership import Change
@@ -150,6 +150,8 @@ def remove_host(
             # Otherwise the next deployment demotes it.
             new = [other for other in promoted(result.plan) if not wanted.host(other).manager]
             done += "".join(f"; set `manager: true` for {other}, which took its place" for other in new)
+        if dead and result.plan:
+            _recommend_rotation(run, name)
         file = file_of(c.host_names, options.inventory, may_be_lab=not c.own_ssh_config)
         _conclude(run, "host-removed", (name,), result, done + _to_remove(file, known))
 
@@ -186,7 +188,14 @@ def replace_host(c: FleetContext, host: str, options: Options = ADDING, address:
                 run.ask(run.text_of(plan), _question(known.name, plan, dead=True))
 
         result = membership.swap(run.session, known.name, before, address=address)
+        _recommend_rotation(run, f"the old {known.name}")
         _conclude(run, "host-replaced", (known.name,), result, f"replaced: {known.name}")
+
+
+def _recommend_rotation(run: Run, machine: str) -> None:
+    # The runbook does not support etcd, whose only secrets are certificates.
+    task = "rotate-certificates" if run.session.fleet.backend == ETCD else "runbook.rotate-secrets"
+    run.progress("", f"the disk of {machine} still has the fleet's secrets: replace them with `fab {task}`")
 
 
 def _without(wanted: Fleet, host: Host) -> Fleet:

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from .session import Progress, confirm, session
     from .status import audit, status, wait_for_engines
     from .store import store_backup, store_backups, store_rebuild, store_restore, store_status
-    from .store_secrets import rotate_certificates, rotate_gossip_key
+    from .store_secrets import find_backend, rotate_agent_keys, rotate_certificates, rotate_gossip_key
     from .store_servers import (
         recover_quorum,
         store_add_server,
@@ -67,6 +67,7 @@ _HELPERS = {
     "overlay": ("change_network",),
     "session": ("Progress", "confirm", "session"),
     "status": ("wait_for_engines",),
+    "store_secrets": ("find_backend", "rotate_agent_keys"),
     "store_servers": ("recover_quorum",),
     "swarm": ("recover_swarm", "uses_swarm"),
 }

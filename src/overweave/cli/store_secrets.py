@@ -15,15 +15,17 @@ from overweave.overlay.backend import backend_of
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.place import refuse_without_network
 from overweave.overlay.rotate_certificates import deploy_new_ca
+from overweave.overlay.rotate_keys import plan_new_keys
 from overweave.overlay.tunnel.phases import replace_keys
 from overweave.remote.apply.run import apply
 from overweave.remote.steps import Plan
 
 from . import fleet
 from .executor import FleetContext, Section, cluster_task
-from .options import CHANGING, HOSTS, ROTATING, Options
+from .options import CHANGING, HOSTS, ROTATING, Options, of_runbook
 from .overlay import asking, conclude_change, show_deployment
 from .runner import Run, start
+from .session import open_session
 
 KEY = "SWMKEY-1-"
 
@@ -110,6 +112,24 @@ def store_token(c: FleetContext, file: str, options: Options = HOSTS) -> None:
             )
         write_secret(path, token)
         run.show(f"{file}: the store's management token, which only you can read", {})
+
+
+def find_backend(c: FleetContext, inventory: str | None = None) -> str:
+    """Return the name of the backend that the hosts use."""
+    with open_session(c, inventory) as session:
+        return gather_facts(session).fleet.backend
+
+
+def rotate_agent_keys(c: FleetContext, inventory: str | None = None, *, tunnel: bool = False) -> None:
+    """Replace the keys of the monitors and of a routed network's agents, and those of the ``tunnel``, as far
+    as the fleet has them."""
+    with start(c, of_runbook("rotate-secrets", inventory, yes=True)) as run:
+        facts = gather_facts(run.session)
+        of_tunnel = replace_keys(facts) if tunnel else Plan()
+        if plan := plan_new_keys(facts):
+            renew(run, plan, "the keys of Overweave's agents and monitors are replaced on all hosts")
+        if of_tunnel:
+            renew(run, of_tunnel, "the tunnel's keys are replaced on all hosts")
 
 
 def renew(run: Run, plan: Plan, message: str) -> None:

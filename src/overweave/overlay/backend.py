@@ -13,6 +13,7 @@ from pkgutil import resolve_name
 from typing import TYPE_CHECKING, ClassVar
 
 from overweave.core import registry
+from overweave.core.command import Secret
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.model import AUTO, VXLAN_PORT, Batch, Fleet
@@ -231,6 +232,10 @@ class Backend(ABC):
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> Plan | None:
         """The plan that replaces the CA and all certificates; None if the session's next deployment does."""
         raise Refused(f"this {self.noun} has no certificates to replace", hint="there is nothing to do")
+
+    def list_agent_keys(self, facts: FleetFacts) -> dict[str, Secret]:
+        """Return the keys that its agents share, by their file. Raises `Refused` if they can't change now."""
+        return {}
 
     def store(self, session: Session, at: str = "") -> KeyValue | None:
         """The key-value store that its steps write to, reached through the host ``at``, or through any."""

@@ -160,6 +160,12 @@ def remove(facts: FleetFacts, names: Collection[str], why: str) -> Plan:
     return make_plan(Stage("monitors", tuple(steps)))
 
 
+def list_unnamed_monitors(facts: FleetFacts) -> list[str]:
+    """List the hosts that the monitors know, and that this run was not asked about."""
+    known = {host.name for settings in _settings(facts).values() for host in settings.hosts}
+    return sorted(known - {*facts.fleet.names})
+
+
 def _installed_settings(facts: FleetFacts) -> dict[str, Settings]:
     return {name: own for name in facts.fleet.names if (own := facts.hosts[name].monitor.settings)}
 
@@ -211,7 +217,7 @@ def _run(
         if hashlib.sha256(text.encode()).hexdigest() != installed.digests.get(path)
     }
     why = next((CHANGES[path] for path in CHANGES if path in files), "it differs from what is wanted")
-    # A monitor reads its settings before each round, but opens its ports and reads the key only once.
+    # A monitor reads its settings before each round, but opens its ports only once.
     in_place = (
         files.keys() == {CONFIG}
         and installed.runs

@@ -7,11 +7,14 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from overweave.agent.routed_config import FLANNEL
+from overweave.core.command import Secret
+from overweave.core.errors import Refused
 from overweave.core.model import Batch
 from overweave.overlay.backend import Backend
 from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.routed import KEY
 from overweave.remote.steps import Plan
 from overweave.remote.steps.policy import SetPolicy
 
@@ -77,6 +80,16 @@ class RoutedBackend(Backend):
 
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
         return deploy.deployment(facts)
+
+    def list_agent_keys(self, facts: FleetFacts) -> dict[str, Secret]:
+        key = facts.fleet.routed.key
+        assert key
+        for name in facts.fleet.names:
+            agent = facts.hosts[name].routed
+            if not agent.config or agent.key != key or deploy.run_agent(name, agent, agent.config):
+                hint = "run `fab deploy-overlay` first"
+                raise Refused("its agent is not as this version deploys it", host=name, hint=hint)
+        return {KEY: key}
 
     def with_cuts(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
         if not any(isinstance(step, SetPolicy) and step.rules for step in plan.steps):

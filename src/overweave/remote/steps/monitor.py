@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import field
 
+from overweave.agent.fleet_keys import SPARE
 from overweave.core.command import Change, change_script
 from overweave.core.errors import CommandFailed
 from overweave.core.frozen import frozen
@@ -33,7 +34,7 @@ def start(context: StepContext, host: str, *obsolete: str) -> None:
 
 
 def remove_monitor(host: str, why: str, textfile: str) -> RemoveUnit:
-    files = (*FILES, KEY, *filter(None, [textfile]))
+    files = (*FILES, KEY, KEY + SPARE, *filter(None, [textfile]))
     return RemoveUnit(
         host, why, UNIT, tuple(f"{path}{end}" for path in files for end in ("", ".new")), FOLDER
     )

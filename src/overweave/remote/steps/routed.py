@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field
 
+from overweave.agent.fleet_keys import SPARE
 from overweave.core.command import Change, change_script
 from overweave.core.frozen import frozen
 from overweave.remote.facts.routed import FILES, FOLDER, KEY, POLICY, PROGRAM, RUN_FOLDER, START, UNIT
@@ -23,7 +24,7 @@ _REMOVE = f"""\
 systemctl --quiet stop {UNIT} 2> /dev/null
 [ ! -e {START} ] || sh {START} down || exit
 {REMOVE_GATE}rm -rf {RUN_FOLDER}
-set -- {UNIT} {FOLDER} {" ".join(f"{path} {path}.new" for path in (*FILES, KEY, POLICY))}
+set -- {UNIT} {FOLDER} {" ".join(f"{path} {path}.new" for path in (*FILES, KEY, KEY + SPARE, POLICY))}
 {REMOVE_UNIT}"""
 
 
