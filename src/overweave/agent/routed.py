@@ -23,6 +23,7 @@ from .dns_server import Threads
 from .fleet_keys import KeyFiles
 from .loop import Loop
 from .policy import POLICY_FILE, Policy, read_policy
+from .policy_digests import TermDigests
 from .policy_enforcer import Enforcer, View, close_gate, is_enforced
 from .routed_config import NAMES_TABLE, PEER_PORT, POLICY_TABLE, Config, Member, parse_config
 from .routed_containers import Follower, LocalState
@@ -65,7 +66,9 @@ class Agent:
         # Other threads read these, so they are replaced, and never changed.
         self._parts: dict[int, set[bytes]] = {}
         self._containers: dict[int, list[Container]] = {}
-        self._read_policy()
+        self._lists: dict[Member, bytes] = {}
+        self._view_lock = threading.Lock()
+        self._use_policy(self._read_policy())
         self._zone, self._threads = Zone(config.network), Threads(self._loop)
         self._directory = Directory({config.network: self._zone})
         self._resolver = ContainerResolver(
@@ -138,7 +141,9 @@ class Agent:
         self._publisher.close_retired(keys)
         for subscription in self._subscriptions.values():
             subscription.close_retired(keys)
-        self._keys = keys
+        if keys != self._keys:
+            self._keys = keys
+            self._use_policy(self._policy)
 
     def _tick(self) -> None:
         self._follow_keys()
@@ -185,12 +190,19 @@ class Agent:
         self._enforcer.wake()
         self._keeper.wake()
 
-    def _read_policy(self) -> None:
+    def _read_policy(self) -> tuple[str, Policy]:
         text, rules = read_policy()
-        self._policy = hashlib.sha256(text).hexdigest(), Policy(rules, self._config)
+        return hashlib.sha256(text).hexdigest(), Policy(rules, self._config)
 
     def _reload_policy(self) -> None:
-        self._read_policy()
+        self._use_policy(self._read_policy())
+
+    def _use_policy(self, policy: tuple[str, Policy]) -> None:
+        # The enforcer must not see the new rules with the terms of the old ones.
+        with self._view_lock:
+            self._policy, self._digests = policy, TermDigests(self._keys, policy[1].terms)
+            parsed = {peer.number: self._parse_list(peer, body) for peer, body in self._lists.items() if body}
+            self._containers = {**self._containers, **parsed}
         if (containers := self._containers.get(self._config.number)) is not None:
             self._publish(containers)
 
@@ -200,13 +212,14 @@ class Agent:
         self._resolver.describe(state.containers)
 
     def _publish(self, containers: list[Container]) -> None:
-        self._publisher.publish(encode_containers(containers, self._policy[1].terms))
+        self._publisher.publish(encode_containers(containers, self._policy[1].terms, self._digests))
         self._learn(self._config.number, containers)
 
     def _view(self) -> View | None:
-        containers = self._containers
+        with self._view_lock:
+            policy, containers = self._policy, self._containers
         is_complete = self._is_warm and self._config.number in containers
-        return View(*self._policy, containers) if is_complete else None
+        return View(*policy, containers) if is_complete else None
 
     def _greet(self, number: int) -> bool:
         if subscription := self._subscriptions.get(number):
@@ -227,7 +240,12 @@ class Agent:
 
     def _learn_list(self, peer: Member, body: bytes) -> None:
         """Raises `ValueError`. An empty ``body`` stands for a peer that is down."""
-        self._learn(peer.number, parse_containers(body, self._config.slices(peer.number)) if body else None)
+        self._learn(peer.number, self._parse_list(peer, body) if body else None)
+        self._lists[peer] = body
+
+    def _parse_list(self, peer: Member, body: bytes) -> list[Container]:
+        listed = parse_containers(body, self._config.slices(peer.number))
+        return [one._replace(terms=self._digests.reveal(one.terms)) for one in listed]
 
     def _learn(self, number: int, containers: list[Container] | None) -> None:
         """None: its host is not heard any more."""

@@ -13,6 +13,8 @@ from .records import parse
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+    from .policy_digests import TermDigests
+
 LONGEST_NAME, LONGEST_HOST_NAME = 254, 128
 """Bytes of a name in a question, without its last zero: for containers, and for hosts."""
 MAX_CONTAINERS, MAX_NAMES = 20_000, 100
@@ -46,11 +48,15 @@ def select_valid_names(names: Iterable[str]) -> tuple[str, ...]:
     return tuple(name for name in lower if NAME.fullmatch(name) and name != "localhost")[:MAX_NAMES]
 
 
-def encode_containers(containers: Iterable[Container], terms: frozenset[str]) -> bytes:
-    """Encode a host's list, with only the ``terms`` that the policy has: labels may be many, and secret."""
+def encode_containers(
+    containers: Iterable[Container], terms: frozenset[str], digests: TermDigests | None = None
+) -> bytes:
+    """Encode a host's list, with the ``terms`` that the policy has, and only the ``digests`` of others."""
     listed = []
     for one in containers:
         announced = [term for term in one.terms if term in terms]
+        if digests and one.terms:
+            announced.append(digests.conceal(one.terms))
         listed.append((one.addresses, one.names, *announced, *(() if one.is_ready else (NOT_READY,))))
     return json.dumps(listed, separators=(",", ":")).encode()
 

@@ -31,6 +31,7 @@ from .runner import Run, host_of, start
 from .session import Progress, refuse_alive
 
 ADDING = CHANGING_NETWORK.plus("install_docker", "open_firewall")
+ADDING_OR_SKIPPING = ADDING.plus("skip_unreachable")
 
 
 @cluster_task(
@@ -38,7 +39,7 @@ ADDING = CHANGING_NETWORK.plus("install_docker", "open_firewall")
     featured=2,
     help={"host": "name of a host of the inventory, or several with commas"},
 )
-def add_host(c: FleetContext, host: str, options: Options = ADDING) -> None:
+def add_host(c: FleetContext, host: str, options: Options = ADDING_OR_SKIPPING) -> None:
     """
     Add a host to a deployed overlay.
 
@@ -69,6 +70,8 @@ def add_host(c: FleetContext, host: str, options: Options = ADDING) -> None:
             hint="write it under `hosts:` of the inventory first, or name all hosts with -H",
         )
     with start(c, options, among=wanted) as run:
+        if run.skipped and (silent := [name for name in names if name in run.skipped.errors]):
+            raise run.skipped.errors[silent[0]]
         if options.dry_run:
             run.show_plan(membership.make_add(run.session, names))
             return

@@ -51,6 +51,7 @@ HELP = {
     **PROOF,
     "accept-new-host-keys": "write unknown ssh host keys to known_hosts instead of refusing them",
     "wait-lock": "seconds to wait for another run on these hosts (default: a change waits 120 for readers)",
+    "skip-unreachable": "on a routed network, change the hosts that answer; a later run updates the others",
     "dry-run": "print the plan, and change nothing",
     "from-step": "start at this step; a runbook that stops names the step to continue with",
     "check": f"only checks whose name matches this regular expression: {', '.join(NAMES)}",
@@ -95,6 +96,7 @@ class Options:
     no_monitor: bool = False
     replace_network: bool = False
     open_firewall: bool = False
+    skip_unreachable: bool = False
     dry_run: bool = False
     yes: bool = False
     json: str | None = None

@@ -42,7 +42,7 @@ PLANNING = CHECKING_NETWORK.plus(
     "no_monitor",
     "replace_network",
 )
-DEPLOYING = PLANNING.plus("dry_run", "yes", *PROOF)
+DEPLOYING = PLANNING.plus("dry_run", "yes", *PROOF, "skip_unreachable")
 VALIDATING = CHECKING_NETWORK.plus(*PROOF)
 
 
@@ -90,9 +90,11 @@ def deploy_overlay(
             matrix = proven_with_egress(session, deployed.facts)
         if matrix is None:
             note = "nothing to do: everything is as wanted, and proven since the engines last started"
-            files.show_no_proof(note, report("deployment", changed=False, chosen=deployed.chosen))
+            files.show_no_proof(
+                note, report("deployment", changed=False, chosen=deployed.chosen, **run.skipped_data)
+            )
             return
-        conclude_change(run, deployed.plan, matrix, chosen=plain(deployed.chosen))
+        conclude_change(run, deployed.plan, matrix, chosen=plain(deployed.chosen), **run.skipped_data)
         name = session.fleet.network.name
         progress("", f"next: start containers with `docker run --network {name} IMAGE`, on any of the hosts")
 

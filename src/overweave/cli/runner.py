@@ -9,10 +9,14 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 from rich.console import Group, RenderableType
 
 from overweave.cli.report import data, not_asked, terminal, text
+from overweave.core.errors import Refused
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet, Host
+from overweave.core.not_asked import NotAsked
 from overweave.inventory.hosts_option import parse_host
+from overweave.overlay.backend import backend_of
+from overweave.overlay.gather import gather_facts
 from overweave.overlay.session import Session
 from overweave.remote.steps import Plan
 
@@ -27,11 +31,17 @@ T = TypeVar("T")
 
 @frozen
 class Run:
-    """A task's session, with its options."""
+    """A task's session, with its options. ``skipped`` are the hosts that ``--skip-unreachable`` left out."""
 
     session: Session
     progress: Progress
     options: Options
+    skipped: NotAsked | None = None
+
+    @property
+    def skipped_data(self) -> dict[str, Any]:
+        """The key that names the skipped hosts in a report."""
+        return {} if self.skipped is None else not_asked.data(self.skipped)
 
     @property
     def files(self) -> output_files.Reports:
@@ -54,7 +64,7 @@ class Run:
             report, values = Group(report, *not_asked.lines(missing)), not_asked.added(values, missing)
         if not self.files.on_stdout:
             self.print(report)
-        output_files.write_json(values, self.options.json)
+        output_files.write_json({**values, **self.skipped_data}, self.options.json)
 
     def show_plan(self, plan: Plan) -> None:
         self.show(self.text_of(plan), data.plan(plan))
@@ -79,6 +89,7 @@ def start(c: FleetContext, options: Options, progress: Progress | None = None, *
     may change them. ``more`` is for `open_session`."""
     progress = progress or Progress()
     more.setdefault("read_only", options.dry_run or "dry_run" not in options.names)
+    more.setdefault("skip_unreachable", options.skip_unreachable)
     with open_session(
         c,
         options.inventory,
@@ -99,7 +110,27 @@ def start(c: FleetContext, options: Options, progress: Progress | None = None, *
         open_firewall=options.open_firewall,
         **more,
     ) as session:
-        yield Run(session, progress, options)
+        skipped = _skip_unreachable(session) if options.skip_unreachable else None
+        yield Run(session, progress, options, skipped)
+        for name in skipped.names if skipped else ():
+            progress(name, "warning: it was skipped; when it is back, `fab deploy-overlay` updates it")
+
+
+def _skip_unreachable(session: Session) -> NotAsked:
+    """Leave out the hosts that don't answer. Raises `Refused` if the backend needs them."""
+    facts = session.read_only(lambda: gather_facts(session))
+    backend = backend_of(facts.fleet)
+    if session.not_asked and not (
+        backend.skips_unreachable and any(map(backend.is_member, facts.hosts.values()))
+    ):
+        raise Refused(
+            "--skip-unreachable needs a routed network that the other hosts have already",
+            hint=f"name the hosts that answer: -H {','.join(session.fleet.names)}",
+        )
+    skipped = session.require_remaining_hosts()
+    for name, why, _ in skipped.lines():
+        session.progress(name, f"skipped: {why}")
+    return skipped
 
 
 def host_of(c: FleetContext, options: Options, name: str) -> tuple[Fleet, Host | None]:

@@ -330,7 +330,7 @@ class Fleet:
     between the hosts. ``monitor``: None if nobody asks for one, and no host has one. ``install_docker``:
     hosts without an engine get one. ``open_firewall``: the hosts' firewalls get the rules that the fleet
     needs; None if nobody says so, and no host has any. ``policy`` and ``bgp``: None leaves the hosts
-    theirs."""
+    theirs. ``skip_unreachable``: a change may leave out hosts of the network."""
 
     hosts: tuple[Host, ...]
     network: Network = field(default_factory=Network)
@@ -348,6 +348,7 @@ class Fleet:
     policy: tuple[Rule, ...] | None = None
     bgp: Bgp | None = None
     bgp_password: Secret | None = None
+    skip_unreachable: bool = False
 
     @property
     def in_swarm(self) -> bool:

@@ -113,6 +113,8 @@ class Backend(ABC):
     """A host keeps the address with which it joined, whatever the inventory says later."""
     ipv6 = False
     """Hosts may advertise IPv6 addresses."""
+    skips_unreachable = False
+    """Its deployments take ``--skip-unreachable``."""
     convergence_seconds = SETTLE_SECONDS
     """How long engines may take to learn of each other's containers after a change."""
 

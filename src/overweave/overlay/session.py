@@ -106,6 +106,12 @@ class Session:
         self.hosts = {name: host for name, host in self.hosts.items() if name not in errors}
         self.continue_with(self.fleet.only(self.hosts))
 
+    def require_remaining_hosts(self) -> NotAsked:
+        """Prepare for a change of the hosts that have answered so far, and return the others."""
+        skipped, self.not_asked, self.hanging = self.not_asked or NotAsked(), None, {}
+        self.continue_with(replace(self.fleet, skip_unreachable=True))
+        return skipped
+
     def explain(self, errors: Mapping[str, OverweaveError]) -> None:
         """Give better reasons for hosts that are left out."""
         if self.not_asked:

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 class RoutedBackend(Backend):
     noun, scope = "routed network", "local"
     overlay_driver, ipv6 = False, True
+    skips_unreachable = True
     convergence_seconds = 10.0
     instead_of_store = "`fab status` shows its slices; each host has the list of all"
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from hashlib import sha256
 
+from overweave.agent.policy import CLOSED
 from overweave.agent.routed_config import PEER_PORT
 from overweave.core.findings import Outage, error, warning
 from overweave.overlay.doctor.engines import DEPLOY
@@ -12,8 +14,9 @@ from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
 from overweave.overlay.proof.place import running_anchors
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.routed import GATE, NAME
+from overweave.remote.facts.routed import GATE, GATE_FILE, NAME, POLICY
 from overweave.remote.steps import some
+from overweave.remote.steps.policy import gate_unit
 
 from . import policy, slices
 from .deploy import run_agent
@@ -52,7 +55,9 @@ def hosts(live: Live, places: Places) -> Iterator[Fault]:
             fix = f"remove the cause, and the agent recovers by itself; see `journalctl -u {NAME}`"
             yield Fault(error("routed.error", f"its agent reports: {message}", fix=fix, host=name))
         if config.members != latest.members:
-            seen = "its list of hosts is not that of the others: it was away during a change"
+            seen = (
+                "it is outdated: its list of hosts is not that of the others, as it was away during a change"
+            )
             yield Fault(error("routed.settings", seen, fix=DEPLOY, host=name))
         if host.running and not host.network(network):
             yield Fault(
@@ -71,8 +76,16 @@ def policies(live: Live, places: Places) -> Iterator[Fault]:
     whose = "the others'" if facts.fleet.policy is None else "the inventory's"
     configs = slices.configs(facts.fleet, facts.hosts)
     for name in (name for name in policy.changes(facts) if name in configs):
-        if facts.hosts[name].routed.policy != rules:
-            finding = error("policy.differs", f"its policy is not {whose}", fix=DEPLOY, host=name)
+        agent = facts.hosts[name].routed
+        if agent.policy != rules:
+            seen = f"its policy is not {whose}"
+            if agent.policy == CLOSED:
+                seen += f": {POLICY} is missing or damaged, or allows nothing"
+            elif agent.revision < policy.newest_revision(facts.fleet, facts.hosts):
+                seen += ": the host is outdated, or somebody has edited its file"
+            finding = error("policy.differs", seen, fix=DEPLOY, host=name)
+        elif agent.gate_enabled and agent.digests.get(GATE_FILE) == sha256(gate_unit().encode()).hexdigest():
+            continue
         else:
             seen = f"{GATE} is missing, changed or disabled"
             matters = "if the agent fails during a boot, containers would start without the policy"

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from functools import cache, partial
 
-from overweave.agent.policy import HOSTS, INGRESS, Allow, Rule, describe, policy_text, terms_of
+from overweave.agent.policy import CLOSED, HOSTS, INGRESS, Allow, Rule, describe, policy_text, terms_of
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import Fleet
 from overweave.core.policy_access import SelectorIndex, list_new_access
@@ -27,10 +27,9 @@ from .policy_mistakes import check_entries, check_selectors
 
 def wanted_rules(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[Rule, ...]:
     """Those of the inventory, with the names by which the network knows the hosts. Without any, the hosts
-    keep theirs: a command line with -H must not open the network."""
+    keep the newest of theirs: a command line with -H must not open the network."""
     if fleet.policy is None:
-        found = Counter(hosts[name].routed.policy for name in fleet.names if hosts[name].routed.policy)
-        return next((rules for rules, _ in found.most_common(1)), ())
+        return next(iter(_list_newest_policies(fleet, hosts)), ())
     known = {name: config.own.name for name, config in slices.configs(fleet, hosts).items()}
 
     def renamed(allow: Allow) -> Allow:
@@ -38,6 +37,17 @@ def wanted_rules(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[Rule, ..
         return allow._replace(values=names) if allow.kind == HOSTS else allow
 
     return tuple(rule._replace(allow=tuple(map(renamed, rule.allow))) for rule in fleet.policy)
+
+
+def newest_revision(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> int:
+    return max(hosts[name].routed.revision for name in fleet.names)
+
+
+def _list_newest_policies(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> list[tuple[Rule, ...]]:
+    """List those of the highest revision, the most common first, and that of a damaged file last."""
+    revision, agents = newest_revision(fleet, hosts), (hosts[name].routed for name in fleet.names)
+    found = Counter(one.policy for one in agents if one.revision == revision and (one.policy or revision))
+    return sorted(found, key=lambda rules: (rules == CLOSED, -found[rules]))
 
 
 def changes(facts: FleetFacts) -> dict[str, SetPolicy]:
@@ -48,13 +58,16 @@ def changes(facts: FleetFacts) -> dict[str, SetPolicy]:
     wanted = {path: hashlib.sha256(content.encode()).hexdigest() for path, content in files.items()}
     running = [(host, one.name, terms) for host, one, terms in _list_attached(facts) if one.running]
     compare = cache(partial(list_new_access, containers={terms for _, _, terms in running}))
+    revision = newest_revision(facts.fleet, facts.hosts)
+    if (_list_newest_policies(facts.fleet, facts.hosts) or [()]) != [rules]:
+        revision += 1
     steps = {}
     for name in facts.fleet.names:
         agent = facts.hosts[name].routed
         found = {path: agent.digests[path] for path in (POLICY, GATE_FILE) if path in agent.digests}
-        if found != wanted or (rules and not agent.gate_enabled):
+        if found != wanted or (rules and (not agent.gate_enabled or agent.revision != revision)):
             why = _difference(agent.policy, rules)
-            steps[name] = SetPolicy(name, why, text, len(rules), POLICY in found)
+            steps[name] = SetPolicy(name, why, text, len(rules), POLICY in found, revision)
             if agent.there and agent.policy != rules:
                 local = {container: terms for host, container, terms in running if host == name}
                 steps[name] = replace(
@@ -91,6 +104,8 @@ def _find_protected(rules: tuple[Rule, ...], containers: Mapping[str, frozenset[
 
 
 def _difference(old: tuple[Rule, ...], new: tuple[Rule, ...]) -> str:
+    if old == CLOSED != new:
+        return "its file is missing or damaged, or allows nothing"
     if not old or not new:
         return "it has none" if new else "the inventory's is empty"
     before, after = set(old), set(new)
@@ -104,11 +119,17 @@ def findings(facts: FleetFacts) -> Iterator[Finding]:
     """Before a deployment."""
     rules, network = wanted_rules(facts.fleet, facts.hosts), facts.fleet.network.name
     others = slices.unnamed(facts)
-    if others and any(
-        facts.hosts[name].routed.policy != rules for name in slices.configs(facts.fleet, facts.hosts)
+    newest = _list_newest_policies(facts.fleet, facts.hosts)
+    if facts.fleet.policy is None and newest[1:] and newest_revision(facts.fleet, facts.hosts):
+        seen = "hosts got different policies while they could not be reached together"
+        yield error("policy.members", seen, fix="deploy with an inventory that has the right `policy:`")
+    if (
+        others
+        and not facts.fleet.skip_unreachable
+        and any(facts.hosts[name].routed.policy != rules for name in slices.configs(facts.fleet, facts.hosts))
     ):
         seen = f"the policy changes, and {some(member.name for member in others)} would not learn of that"
-        yield error("policy.members", seen, fix="name all hosts")
+        yield error("policy.members", seen, fix="name all hosts; if one is down, add --skip-unreachable")
     if not rules:
         return
     for name, machine in facts.machines.items():

@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from shlex import quote
 
-from overweave.agent.routed_config import DIRECT, FLANNEL, Member
+from overweave.agent.routed_config import DIRECT, FLANNEL, Config, Member
 from overweave.core.command import query_script
 from overweave.core.engine_versions import FIRST_FOR_ROUTED, version
 from overweave.core.findings import Finding, error
@@ -79,13 +79,25 @@ def members(facts: FleetFacts) -> Iterator[Finding]:
     yield from plan.slices.findings
     latest, others = slices.newest(facts.fleet, facts.hosts), slices.unnamed(facts)
     if latest and others and latest._replace(number=0, interface="") != plan.shared:
-        yield error(
-            "network.members",
-            f"the network changes, and {some(member.name for member in others)} would not learn of that",
-            fix=f"name all hosts; if one is gone: `fab remove-host {quote(others[0].name)} --dead`",
-        )
+        yield from _check_partial_change(plan, latest, others)
     yield from _direct_links(plan) if facts.fleet.routed.mode == DIRECT else ()
     yield from facts.measured_by_backend
+
+
+def _check_partial_change(plan: RoutedPlanner, latest: Config, absent: list[Member]) -> Iterator[Finding]:
+    """Only the list of hosts may change without some of them, and only with a majority. Two majorities share
+    a host, which knows the slices that the earlier run has given out."""
+    names, wanted = some(member.name for member in absent), plan.shared
+    fix = f"name all hosts; if one is gone: `fab remove-host {quote(absent[0].name)} --dead`"
+    lists = {key: getattr(wanted, key) for key in ("serial", "members", "retired", "bgp")}
+    only_hosts_change = latest._replace(number=0, interface="", **lists) == wanted
+    if not (only_hosts_change and plan.fleet.skip_unreachable):
+        fix += "; if it is only down, add --skip-unreachable" if only_hosts_change else ""
+        yield error("network.members", f"the network changes, and {names} would not learn of that", fix=fix)
+    # Of two halves, the one with the first slice counts as the majority.
+    elif 2 * len(absent) + (min(latest.members) in absent) > len(latest.members):
+        seen = f"the list of hosts changes, and without {names} the others are no majority"
+        yield error("network.members", seen, matters="two hosts could get the same slice", fix=fix)
 
 
 def _direct_links(plan: RoutedPlanner) -> Iterator[Finding]:

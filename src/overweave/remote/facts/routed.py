@@ -34,6 +34,8 @@ SUBNETS = f"{FOLDER}/tunnel.sed"
 """The tunnel edits its list of peers with this script, which adds their slices."""
 FILES = (START, PROGRAM, CONFIG, SUBNETS, UNIT_FILE)
 POLICY, GATE = POLICY_FILE, "overweave-policy.service"
+REVISION = f"{FOLDER}/policy.revision"
+"""Has a number that grows with each change of the policy, and the digest of the policy that it counts for."""
 GATE_FILE = f"/etc/systemd/system/{GATE}"
 DIGESTED = (*FILES, POLICY, GATE_FILE)
 BGP_FOLDER = f"{STATE_FOLDER}/bgp"
@@ -55,6 +57,8 @@ class RoutedFacts(ServiceFacts):
     has_bgp_files: bool = False
     bgp: BgpFacts | None = None
     errors: tuple[str, ...] = ()
+    revision: int = 0
+    """That of its policy; 0 if it has none, or if somebody has edited the policy on the host."""
 
     def is_of(self, network: str) -> bool:
         """A host has at most one routed network."""
@@ -82,6 +86,11 @@ def digest_policy(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:12]
 
 
+def _parse_revision(text: str, policy: str) -> int:
+    match = re.fullmatch(rf"([0-9]{{1,9}}) {digest_policy(policy)}\n", text)
+    return int(match[1]) if match else 0
+
+
 def _unheard(text: str) -> dict[int, str]:
     try:
         return {int(number): one_line(why, 100) for number, why in parse(text)["unheard"].items()}
@@ -98,12 +107,20 @@ RULES = query_file(f'head -c {MOST_BYTES} "$1"', POLICY)
     query_file('sh "$1" check 2>&1 | head -c 8192', START),
     query_file('head -c 262144 "$1" | tr -s " "', f"{RUN_FOLDER}/state.json"),
     RULES,
+    query_file('head -c 100 "$1"', REVISION),
     query_file("echo yes", f"/etc/systemd/system/docker.service.requires/{GATE}"),
     query_file("echo yes", BGP_FOLDER),
     *service_queries(UNIT_FILE, KEY, DIGESTED),
 )
 def question(
-    config: Result, gaps: Result, state: Result, policy: Result, gate: Result, bgp: Result, *service: Result
+    config: Result,
+    gaps: Result,
+    state: Result,
+    policy: Result,
+    revision: Result,
+    gate: Result,
+    bgp: Result,
+    *service: Result,
 ) -> RoutedFacts:
     return RoutedFacts(
         **service_fields(DIGESTED, *service),
@@ -112,6 +129,7 @@ def question(
         unheard=_unheard(state.stdout),
         errors=tuple(one_line(why, MAX_MESSAGE_LENGTH) for why in parse_errors(state.stdout).values()),
         policy=policy_of(policy.stdout),
+        revision=_parse_revision(revision.stdout, policy.stdout),
         gate_enabled=bool(gate.stdout),
         has_bgp_files=bool(bgp.stdout),
     )

@@ -14,6 +14,7 @@ from overweave.remote.facts.routed import (
     GATE_FILE,
     NAME,
     POLICY,
+    REVISION,
     RUN_FOLDER,
     START,
     UNIT,
@@ -92,6 +93,7 @@ class SetPolicy(FileStep):
     text: str = field(repr=False)
     rules: int
     there: bool = False
+    revision: int = 0
     cuts: tuple[Cut, ...] = field(default=(), compare=False, repr=False)
     unread: str = field(default="", compare=False, repr=False)
     gained: tuple[str, ...] = field(default=(), compare=False, repr=False)
@@ -104,13 +106,14 @@ class SetPolicy(FileStep):
         return f"enforce a policy of {counted(self.rules, 'rule')}, digest {digest_policy(self.text)}"
 
     def change(self) -> Change:
+        then = f"echo {self.revision} {digest_policy(self.text)} > {REVISION} || exit\nsync {REVISION}\n"
         if self.text:
-            return write_file(POLICY, self.text, then=_follow_file())
-        return change_script(f"rm -f {POLICY} || exit\n{_follow_file()}")
+            return write_file(POLICY, self.text, then=then + _follow_file())
+        return change_script(f"rm -f {POLICY} || exit\n{then}{_follow_file()}")
 
     def undo(self) -> UndoRecord:
-        restore = files_back([POLICY]) if self.there else f"rm -f {POLICY} {POLICY}.new\n"
-        return UndoRecord("service", restore + _follow_file())
+        remove = "" if self.there else f"rm -f {POLICY}\n"
+        return UndoRecord("service", files_back([POLICY, REVISION]) + remove + _follow_file())
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
-        return files_aside([POLICY]) if self.there else None
+        return files_aside([POLICY, REVISION])

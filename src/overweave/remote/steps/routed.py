@@ -8,7 +8,17 @@ from dataclasses import field
 from overweave.agent.fleet_keys import SPARE
 from overweave.core.command import Change, change_script
 from overweave.core.frozen import frozen
-from overweave.remote.facts.routed import FILES, FOLDER, KEY, POLICY, PROGRAM, RUN_FOLDER, START, UNIT
+from overweave.remote.facts.routed import (
+    FILES,
+    FOLDER,
+    KEY,
+    POLICY,
+    PROGRAM,
+    REVISION,
+    RUN_FOLDER,
+    START,
+    UNIT,
+)
 from overweave.remote.undo import UndoRecord, files_aside, files_back
 
 from .base import Removal
@@ -24,7 +34,7 @@ _REMOVE = f"""\
 systemctl --quiet stop {UNIT} 2> /dev/null
 [ ! -e {START} ] || sh {START} down || exit
 {REMOVE_GATE}rm -rf {RUN_FOLDER}
-set -- {UNIT} {FOLDER} {" ".join(f"{path} {path}.new" for path in (*FILES, KEY, KEY + SPARE, POLICY))}
+set -- {UNIT} {FOLDER} {" ".join(f"{path} {path}.new" for path in (*FILES, KEY, KEY + SPARE, POLICY, REVISION))}
 {REMOVE_UNIT}"""
 
 
