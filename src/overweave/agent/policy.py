@@ -7,6 +7,7 @@ containers that have them all. So users' text is only ever compared, and never w
 from __future__ import annotations
 
 import json
+import os
 from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from .routed_config import Config
 
 POLICY_FILE = "/var/lib/overweave/routed/policy.json"
+GATE_FILE = "/etc/systemd/system/overweave-policy.service"
 INGRESS, EGRESS = "to", "from"
 """The key with which a rule selects its containers."""
 ANYBODY, CONTAINERS, HOSTS, RANGES = "anybody", "containers", "hosts", "ranges"
@@ -136,14 +138,15 @@ def _texts(value: Any) -> tuple[str, ...]:
 
 
 def read_policy(path: str = POLICY_FILE) -> tuple[bytes, tuple[Rule, ...]]:
-    """A host's file and its rules. Without a file there are none, and a damaged one allows nothing."""
+    """A host's file and its rules. A damaged file allows nothing, and so does a missing one if the host
+    still has the policy's gate."""
     text = b""
     try:
         with open(path, "rb") as file:
             text = file.read(MOST_BYTES + 1)
-        return text, parse_policy(text)
+        return text, parse_policy(text) or CLOSED
     except FileNotFoundError:
-        return text, ()
+        return text, CLOSED if os.path.exists(GATE_FILE) else ()
     except (OSError, ValueError):
         return text, CLOSED
 

@@ -42,6 +42,8 @@ class Outage(Flag):
     """Large packets don't pass."""
     MUTUAL = auto()
     """The others are the fault of neither end, and hold for its peer as well."""
+    START = auto()
+    """Its engine can't start."""
 
 
 @frozen

@@ -46,6 +46,7 @@ BREAKS = {
     **dict.fromkeys(("addresses.source", "engine.ipv6", "swarm.family"), Outage.DATA),
     **dict.fromkeys(("flannel.file", "flannel.lease", "flannel.route"), Outage.DATA),
     "flannel.mtu": Outage.SIZE,
+    "addresses.changed": Outage.PATH | OVERLAY,
     "route.peer": Outage.PATH | OVERLAY,
     "tunnel.firewall": Outage.PATH | OVERLAY,
     **dict.fromkeys(("firewall.relay", "tunnel.relay"), Outage.RELAY | Outage.PATH | OVERLAY),
@@ -62,6 +63,7 @@ BREAKS = {
 """What an error of a check breaks, unless the finding says so itself."""
 FOLLOWS = {
     **dict.fromkeys(("pairs", "tunnel.handshake", "tunnel.ways"), Outage.PATH),
+    "engines.running": Outage.START,
     "pairs.mtu": Outage.PATH | Outage.SIZE,
     # Without a leader, somebody has to decide whether lost hosts come back. So that is no effect of them.
     **dict.fromkeys(("swarm.leader", "store.leader"), Outage.CONTROL),

@@ -113,8 +113,11 @@ class RoutedPlanner(planner.Planner):
         interface = host.interfaces.named(own.interface)
         needs_ipv6 = interface and self.fleet.network.ipv6 and network.mode_of(self.fleet) == DIRECT
         address6 = next((str(a.ip) for a in interface.addresses6), "") if interface and needs_ipv6 else ""
-        known = host.routed.config
-        return Member(number, known.own.name if known else name, own.address, address6)
+        if host.routed.config:
+            name = host.routed.config.own.name
+        elif host.routed.there and (latest := slices.newest(self.fleet, self.facts.hosts)):
+            name = next((member.name for member in latest.members if member.number == number), name)
+        return Member(number, name, own.address, address6)
 
     def existing_networks(self) -> dict[str, NetworkFact]:
         named = ((name, self.facts.hosts[name].network(self.fleet.network.name)) for name in self.fleet.names)
@@ -157,12 +160,9 @@ def run_agent(host: str, installed: RoutedFacts, config: Config, why: str = "") 
     return [RunRouted(host, why, wanted, what, installed.there)] if why else []
 
 
-def _prepare(plan: RoutedPlanner, name: str) -> Iterator[Step]:
+def _install_agent(plan: RoutedPlanner, name: str) -> Iterator[Step]:
+    """Yield the steps that need no engine."""
     fleet, host = plan.fleet, plan.facts.hosts[name]
-    yield from (*remove_left_over_probes(host), *planner.record_first_state(host))
-    if not (host.tunnel.tools.nft or fleet.tunnel):
-        yield InstallPackages(name, "the routed network needs it", host.package_manager, ("nftables",))
-    yield from provide_images(fleet, host)
     installed, key = host.routed, fleet.routed.key
     assert key
     if is_new := installed.key != key:
@@ -171,15 +171,37 @@ def _prepare(plan: RoutedPlanner, name: str) -> Iterator[Step]:
     yield from run_agent(name, installed, plan.config(name), "its key is new" * is_new)
     if name in plan.policy_changes:
         yield plan.policy_changes[name]
+
+
+def _install_nft(fleet: Fleet, host: HostFacts) -> Iterator[Step]:
+    if not (host.tunnel.tools.nft or fleet.tunnel):
+        yield InstallPackages(host.name, "the routed network needs it", host.package_manager, ("nftables",))
+
+
+def _repair_gate(plan: RoutedPlanner, name: str) -> Iterator[Step]:
+    """Yield what an engine that is down needs first: with a policy, it does not start without our files."""
+    host = plan.facts.hosts[name]
+    if host.routed.policy and not host.running:
+        yield from _install_nft(plan.fleet, host)
+        # Without any host's settings, only the engines know the slices.
+        if slices.newest(plan.fleet, plan.facts.hosts):
+            yield from _install_agent(plan, name)
+
+
+def _prepare(plan: RoutedPlanner, name: str) -> Iterator[Step]:
+    fleet, host = plan.fleet, plan.facts.hosts[name]
+    yield from (*remove_left_over_probes(host), *planner.record_first_state(host))
+    yield from (*_install_nft(fleet, host), *provide_images(fleet, host), *_install_agent(plan, name))
     if not host.network(fleet.network.name) or any(step.host == name for step in plan.removals):
         spec = network.spec(fleet, plan.config(name), plan.facts.engines[name], plan.sizes[1])
         yield CreateNetwork(name, "it is the host's slice of the network", fleet.network.name, spec)
 
 
 def deployment(facts: FleetFacts) -> Plan:
-    if down := planner.start_engines(facts):
-        return down
     plan = RoutedPlanner(facts)
+    if down := planner.start_engines(facts):
+        repairs = (step for name in facts.fleet.names for step in _repair_gate(plan, name))
+        return make_plan(Stage("agents", tuple(repairs)), *down.stages)
     steps = [step for name in facts.fleet.names for step in _prepare(plan, name)]
     anchors = anchor.anchors(facts, gone=plan.anchors_are_gone, anew=False)
     stages = [*planner.remove_old_network(plan), Stage("slices", (*steps, *anchors))]

@@ -7,18 +7,23 @@ from dataclasses import replace
 from hashlib import sha256
 
 from overweave.agent.policy import CLOSED
-from overweave.agent.routed_config import PEER_PORT
-from overweave.core.findings import Outage, error, warning
+from overweave.agent.routed_config import PEER_PORT, TUNNEL
+from overweave.core.findings import Finding, Outage, error, warning
 from overweave.overlay.doctor.engines import DEPLOY
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
+from overweave.overlay.layers import OVERLAY
 from overweave.overlay.proof.place import running_anchors
+from overweave.remote.agent import NO_PYTHON, bundle
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.routed import GATE, GATE_FILE, NAME, POLICY
+from overweave.remote.facts.routed import CONFIG, GATE, GATE_FILE, KEY, NAME, POLICY, PROGRAM, START
 from overweave.remote.steps import some
 from overweave.remote.steps.policy import gate_unit
 
 from . import policy, slices
+from .clones import has_named_twin
 from .deploy import run_agent
 
 RECONNECT_SECONDS = 7.0
@@ -32,10 +37,14 @@ def hosts(live: Live, places: Places) -> Iterator[Fault]:
     for name in facts.fleet.names:
         host, config = facts.hosts[name], configs.get(name)
         agent = host.routed
-        if not (config and latest):
-            if agent.is_of(network):
-                yield Fault(error("routed.settings", "its settings are damaged", fix=DEPLOY, host=name))
+        if agent.is_of(network) and (cause := _find_damage(facts, host) or _find_lost_address(facts, host)):
+            yield Fault(cause)
             continue
+        if not (config and latest):
+            continue
+        if agent.digests.get(PROGRAM) != sha256(bundle("routed").encode()).hexdigest():
+            seen = f"{PROGRAM} is not the program of this version"
+            yield Fault(warning("routed.program", seen, fix=DEPLOY, host=name))
         restart = tuple(run_agent(name, agent, config))
         repair = f"`fab repair` restarts the agent; `journalctl -u {NAME}` shows what it says"
         if not agent.runs:
@@ -68,6 +77,40 @@ def hosts(live: Live, places: Places) -> Iterator[Fault]:
             yield Fault(
                 warning("routed.network", "its anchor does not run", matters=matters, fix=DEPLOY, host=name)
             )
+
+
+def _find_damage(facts: FleetFacts, host: HostFacts) -> Finding | None:
+    """Find what the agent lacks for its next start. One that still runs does not show that."""
+    agent, check = host.routed, "routed.files"
+    stops_engine = bool(agent.policy)
+    if not agent.config:
+        check, seen = "routed.settings", f"its settings are damaged: {CONFIG}"
+    elif host.python.missing:
+        seen = NO_PYTHON
+    elif not host.tunnel.tools.nft:
+        seen = "the host has no `nft`"
+    elif not agent.is_startable:
+        seen = f"{PROGRAM} or {START} is damaged"
+        seen += f": {agent.gaps[-1]}" if agent.gaps else ""
+    elif agent.key != facts.fleet.routed.key:
+        seen, stops_engine = f"{KEY} is not the fleet's key, or others than root can read it", False
+    else:
+        return None
+    matters = (
+        "Docker can't start, because the policy would not hold" if stops_engine else "its agent needs it"
+    )
+    finding = error(check, seen, matters=matters, fix=DEPLOY, host=host.name)
+    return replace(finding, breaks=OVERLAY | Outage.START if stops_engine else OVERLAY)
+
+
+def _find_lost_address(facts: FleetFacts, host: HostFacts) -> Finding | None:
+    config = host.routed.config
+    if not config or config.mode == TUNNEL or host.interfaces.holding(config.own.address):
+        return None
+    if has_named_twin(facts, host.name):
+        return slices.report_taken_slice(host.name, config, config.own.name)
+    seen = f"its address has changed: the network knows it at {config.own.address}, which it no longer has"
+    return error("addresses.changed", seen, matters="the other hosts send there", fix=DEPLOY, host=host.name)
 
 
 def policies(live: Live, places: Places) -> Iterator[Fault]:

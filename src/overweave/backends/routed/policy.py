@@ -67,7 +67,7 @@ def changes(facts: FleetFacts) -> dict[str, SetPolicy]:
         found = {path: agent.digests[path] for path in (POLICY, GATE_FILE) if path in agent.digests}
         if found != wanted or (rules and (not agent.gate_enabled or agent.revision != revision)):
             why = _difference(agent.policy, rules)
-            steps[name] = SetPolicy(name, why, text, len(rules), POLICY in found, revision)
+            steps[name] = SetPolicy(name, why, text, len(rules), bool(agent.policy), revision)
             if agent.there and agent.policy != rules:
                 local = {container: terms for host, container, terms in running if host == name}
                 steps[name] = replace(

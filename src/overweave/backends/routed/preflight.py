@@ -27,6 +27,7 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import some
 
 from . import flannel, slices
+from .clones import has_unnamed_original
 from .deploy import RoutedPlanner
 from .network import mode_of
 from .trial import try_filters
@@ -127,7 +128,10 @@ def measure(session: Session, facts: FleetFacts) -> FleetFacts:
 
     def examine(name: str) -> list[Finding]:
         words = session.hosts[name].ask(query_script(_IPV6))[0].stdout.split() if has_ipv6 else []
-        return [*_ipv6(facts.hosts[name], words), *try_filters(session, facts, name)]
+        findings = [*_ipv6(facts.hosts[name], words), *try_filters(session, facts, name)]
+        if (config := facts.hosts[name].routed.config) and has_unnamed_original(session, facts, name):
+            findings.append(slices.report_taken_slice(name, config, f"the host at {config.own.address}"))
+        return findings
 
     has_ipv6 = facts.fleet.network.ipv6
     found = [one for its in session.each(facts.fleet.names, examine).all().values() for one in its]

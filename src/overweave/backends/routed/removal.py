@@ -32,6 +32,7 @@ from overweave.remote.steps import (
 from overweave.remote.steps.routed import RemoveRouted
 
 from . import slices
+from .clones import has_named_twin, has_unnamed_original
 from .deploy import run_agent
 
 
@@ -53,6 +54,10 @@ class RoutedRemoval(Removal):
                 hint="move or remove them, or add --disconnect: they keep running without the network",
             )
         own = slices.configs(facts.fleet, facts.hosts).get(name)
+        if has_named_twin(facts, name) or has_unnamed_original(session, facts, name):
+            # The slice and the address are those of a host that stays, which nobody may forget.
+            session.progress(name, "it is a clone, so the other hosts keep their lists")
+            own, address = None, ""
         leaving = [LeaveNetwork(name, WHY, user.name, network, network) for user in users]
         # The others forget it first: as long as it has its settings, the same command finds its slice.
         return make_plan(

@@ -83,7 +83,7 @@ def assign(facts: FleetFacts, addresses: Mapping[str, str]) -> Slices:
     ):
         was = own[name].own
         if (holder := holders.get(was.number)) or members.get(was.number, was).name != was.name:
-            findings.append(_taken(name, own[name], holder or members[was.number].name))
+            findings.append(report_taken_slice(name, own[name], holder or members[was.number].name))
         else:
             holders[was.number] = name
     new = [name for name in fleet.names if name not in own]
@@ -149,7 +149,7 @@ def _free(count: int, taken: set[int], last: list[int]) -> Iterator[int]:
     yield from last
 
 
-def _taken(name: str, config: Config, holder: str) -> Finding:
+def report_taken_slice(name: str, config: Config, holder: str) -> Finding:
     return error(
         "addresses.slice",
         f"its slice {config.slices(config.number)[0]} is that of {holder} now",

@@ -50,6 +50,8 @@ def of_failure(failure: Failure) -> Entry:
     if cause := failure.cause:
         where = f"{cause.where}: " if cause.where else ""
         lines.append(("probable cause", f"{where}{shortened(cause.seen)} (see the findings)"))
+    elif failure.check not in FIXES:
+        lines.append(("cause", "unknown"))
     lines += [("differs", line) for line in split(failure.differences, MOST_DIFFERENCES)[0]]
     return _entry(FAILED, f"{failure.check} {failure.where}: {counted(len(failure.results), 'probe')}", lines)
 

@@ -21,11 +21,12 @@ from overweave.agent.records import (
     Accept,
     Result,
 )
-from overweave.core.findings import Finding, Severity, error, note
+from overweave.core.findings import Finding, Outage, Severity, error, note
 from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
 from overweave.core.printable import one_line
 from overweave.core.wording import counted
+from overweave.overlay.layers import cause_of
 from overweave.overlay.proof.matrix import Matrix
 from overweave.remote.agent import NO_PYTHON
 from overweave.remote.facts.routed import NAME as AGENT
@@ -133,8 +134,9 @@ def of_doctor(findings: Iterable[Finding]) -> list[Finding]:
     return [replace(f, severity=Severity.WARNING) if f.check == DRAINED else f for f in findings]
 
 
-def of_proof(proof: Matrix, known: Iterable[Finding]) -> list[Finding]:
-    """The causes of red pairs that doctor has not found."""
+def of_proof(proof: Matrix, known: Sequence[Finding]) -> list[Finding]:
+    """The causes of red pairs that doctor has not found. The proof sees only symptoms, so it would guess at
+    pairs whose path doctor knows to be cut."""
     seen = {(finding.check, finding.host) for one in known for finding in (one, *one.effects)}
     return [
         error(
@@ -146,6 +148,7 @@ def of_proof(proof: Matrix, known: Iterable[Finding]) -> list[Finding]:
         ).about(dict.fromkeys(host for pair in cause.pairs for host in pair))
         for cause in proof.causes
         if (cause.check, cause.host) not in seen
+        and not (cause.pairs and all(cause_of(Outage.PATH, pair, known) for pair in cause.pairs))
     ]
 
 

@@ -10,6 +10,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from overweave.agent.policy import CLOSED, MOST_BYTES, POLICY_FILE, Rule, parse_policy
+from overweave.agent.policy import GATE_FILE as GATE_FILE
 from overweave.agent.records import parse
 from overweave.agent.routed_config import Config, parse_config
 from overweave.agent.routed_errors import MAX_MESSAGE_LENGTH, parse_errors
@@ -36,8 +37,8 @@ FILES = (START, PROGRAM, CONFIG, SUBNETS, UNIT_FILE)
 POLICY, GATE = POLICY_FILE, "overweave-policy.service"
 REVISION = f"{FOLDER}/policy.revision"
 """Has a number that grows with each change of the policy, and the digest of the policy that it counts for."""
-GATE_FILE = f"/etc/systemd/system/{GATE}"
 DIGESTED = (*FILES, POLICY, GATE_FILE)
+CHECK_FAILED = "the check has failed"
 BGP_FOLDER = f"{STATE_FOLDER}/bgp"
 
 
@@ -57,6 +58,8 @@ class RoutedFacts(ServiceFacts):
     has_bgp_files: bool = False
     bgp: BgpFacts | None = None
     errors: tuple[str, ...] = ()
+    is_startable: bool = True
+    """False if its program fails to check the kernel, or prints not even an empty line."""
     revision: int = 0
     """That of its policy; 0 if it has none, or if somebody has edited the policy on the host."""
 
@@ -104,7 +107,7 @@ RULES = query_file(f'head -c {MOST_BYTES} "$1"', POLICY)
 
 @asks(
     SETTINGS,
-    query_file('sh "$1" check 2>&1 | head -c 8192', START),
+    query_file(f'(sh "$1" check 2>&1 || echo {CHECK_FAILED}) | head -c 8192', START),
     query_file('head -c 262144 "$1" | tr -s " "', f"{RUN_FOLDER}/state.json"),
     RULES,
     query_file('head -c 100 "$1"', REVISION),
@@ -125,10 +128,11 @@ def question(
     return RoutedFacts(
         **service_fields(DIGESTED, *service),
         config=config_of(config.stdout),
-        gaps=tuple(one_line(line, 200) for line in re.findall(r".+", gaps.stdout)),
+        gaps=tuple(one_line(line, 200) for line in re.findall(r".+", gaps.stdout) if line != CHECK_FAILED),
         unheard=_unheard(state.stdout),
         errors=tuple(one_line(why, MAX_MESSAGE_LENGTH) for why in parse_errors(state.stdout).values()),
-        policy=policy_of(policy.stdout),
+        is_startable=bool(gaps.stdout) and CHECK_FAILED not in gaps.stdout,
+        policy=policy_of(policy.stdout) or (CLOSED if gate.stdout else ()),
         revision=_parse_revision(revision.stdout, policy.stdout),
         gate_enabled=bool(gate.stdout),
         has_bgp_files=bool(bgp.stdout),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from dataclasses import field
 
+from overweave.agent.routed_config import POLICY_TABLE
 from overweave.core.command import Change, change_script
 from overweave.core.frozen import frozen
 from overweave.core.render import render
@@ -38,6 +39,8 @@ _NEEDS_MODULE = """\
 """
 _TELL_AGENT = f"""\
 systemctl --quiet is-active {UNIT} || exit 0
+# The agent loads the rules when the engine has listed its containers. Until then, the gate keeps them closed.
+systemctl --quiet is-active docker.service || exec systemctl kill --kill-who=main --signal HUP {UNIT}
 systemctl kill --kill-who=main --signal HUP {UNIT} || exit
 digest=$(cat {POLICY} 2> /dev/null | sha256sum)
 for _ in $(seq 600); do
@@ -51,7 +54,7 @@ exit 1
 
 
 def gate_unit() -> str:
-    return render("policy-gate.service.j2", agent=UNIT, policy=POLICY, start=START)
+    return render("policy-gate.service.j2", agent=UNIT, table=POLICY_TABLE, start=START)
 
 
 def _follow_file() -> str:
@@ -112,8 +115,9 @@ class SetPolicy(FileStep):
         return change_script(f"rm -f {POLICY} || exit\n{then}{_follow_file()}")
 
     def undo(self) -> UndoRecord:
-        remove = "" if self.there else f"rm -f {POLICY}\n"
-        return UndoRecord("service", files_back([POLICY, REVISION]) + remove + _follow_file())
+        # A host that had lost its file stays closed.
+        as_before = f"touch {POLICY}\n" if self.there else f"rm -f {POLICY}\n"
+        return UndoRecord("service", files_back([POLICY, REVISION]) + as_before + _follow_file())
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
         return files_aside([POLICY, REVISION])

@@ -30,11 +30,12 @@ _RESTART = f"""\
 # The agent tells systemd when the data path is up, and this waits for that.
 {START_UNIT}start_unit restart {UNIT} 90
 """
+_ALL_FILES = (*FILES, KEY, KEY + SPARE, POLICY, REVISION)
 _REMOVE = f"""\
 systemctl --quiet stop {UNIT} 2> /dev/null
 [ ! -e {START} ] || sh {START} down || exit
 {REMOVE_GATE}rm -rf {RUN_FOLDER}
-set -- {UNIT} {FOLDER} {" ".join(f"{path} {path}.new" for path in (*FILES, KEY, KEY + SPARE, POLICY, REVISION))}
+set -- {UNIT} {FOLDER} {" ".join(f"{path} {path}.new" for path in _ALL_FILES)}
 {REMOVE_UNIT}"""
 
 
