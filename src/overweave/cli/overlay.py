@@ -14,6 +14,7 @@ from overweave.cli.report.serialise import plain, report
 from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Batch
 from overweave.core.not_asked import NotAsked, were_not_asked
+from overweave.core.wording import listed_first
 from overweave.overlay import deploy, restarts
 from overweave.overlay.chosen import choices
 from overweave.overlay.doctor.silent import silent
@@ -22,6 +23,7 @@ from overweave.overlay.proof.choice import TIMEOUT, choose
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.remote.steps import Plan, RemoveNetwork
+from overweave.remote.steps.endpoints import DetachContainer
 
 from . import fleet, output_files
 from .executor import FleetContext, Section, cluster_task
@@ -127,6 +129,9 @@ def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], Non
 
             otherwise = without_restart(session.wanted, session.found.hosts)
             confirm(f"{question} {otherwise}".rstrip(), yes=yes)
+        if detached := [f"{s.container} on {s.host}" for s in plan.steps if isinstance(s, DetachContainer)]:
+            lose = "These lose their connections on the network, and may get other addresses"
+            confirm(f"{lose}: {listed_first(detached, 30)}.", yes=yes)
         if widening := access.describe_widening(plan):
             if yes or not sys.stdin.isatty():
                 # Scripts have always widened a policy without --yes.

@@ -33,7 +33,7 @@ def leave_tunnel(c: FleetContext, options: Options = CHANGING_NETWORK, batch: st
     packages. `fab deploy-overlay --encrypt` encrypts it again.
 
     An overlay that was encrypted from its start knows its hosts by addresses in the tunnel. Each of them
-    first gets its own, which interrupts its containers.
+    first gets its own, which interrupts its containers unless the network is routed.
 
     Example: fab leave-tunnel -H host1,host2
     """

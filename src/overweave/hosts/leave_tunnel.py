@@ -50,8 +50,6 @@ def make_plan(session: Session, facts: FleetFacts, batch: Batch) -> Plan:
     """What happens when no host is `known_inside` any more. Raises `Refused` for all that prevents it."""
     if not facts.fleet.tunnel:
         return remove(facts, facts.fleet.names)
-    if why := backend_of(facts.fleet).removal.stays_in_tunnel:
-        raise Refused(why, hint="`fab destroy-overlay`, then deploy it without --encrypt")
     refuse(refusals(under_way(facts)))
     refuse_part(facts)
     if not any(host.rejoining for host in facts.hosts.values()):
@@ -100,7 +98,8 @@ def leave_tunnel(session: Session, facts: FleetFacts, batch: Batch, before: Befo
         session.progress("", f"the network keeps its size: write `mtu: {mtu}` into the inventory afterwards")
         session = session.with_fleet(replace(session.fleet, network=replace(network, mtu=mtu)))
     stages: list[Stage] = []
-    for name in known_inside(facts):
+    at_once = facts.fleet.tunnel and backend_of(facts.fleet).removal.plan_readdress_all(facts)
+    for name in () if at_once else known_inside(facts):
         session = session.with_fleet(_keeping_address(session.fleet, name))
         plan, matrix = backend_of(session.fleet).removal.readdress(session, name, before)
         stages += plan.stages

@@ -115,6 +115,8 @@ class Backend(ABC):
     """Hosts may advertise IPv6 addresses."""
     skips_unreachable = False
     """Its deployments take ``--skip-unreachable``."""
+    reconnects_containers = False
+    """When it replaces its network, it moves the containers to the new one."""
     convergence_seconds = SETTLE_SECONDS
     """How long engines may take to learn of each other's containers after a change."""
 
@@ -227,8 +229,8 @@ class Backend(ABC):
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
         """What is missing; empty if nothing is. Pure."""
 
-    def with_cuts(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
-        """A deployment's plan with the connections that it would cut."""
+    def complete_plan(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
+        """Add to a deployment's plan what needs further questions, such as the connections that it cuts."""
         return plan
 
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> Plan | None:

@@ -37,8 +37,6 @@ class Dead(Protocol):
 class Removal(ABC):
     readdress_cost = "Its engine restarts for that"
     """What it costs a host to get another address."""
-    stays_in_tunnel = ""
-    """Why the overlay can't leave the encrypted tunnel, if it can't."""
 
     @abstractmethod
     def plan_leave(
@@ -88,6 +86,11 @@ class Removal(ABC):
         refuse(occupied.refusals(facts))
         dead.refuse_unless_gone(facts)
         return dead.teardown(facts, alone=True)
+
+    def plan_readdress_all(self, facts: FleetFacts) -> Plan:
+        """Plan that all hosts change at once from their addresses in the tunnel to their own. If this is
+        empty, each host has its turn with `readdress`."""
+        return Plan()
 
     def readdress(self, session: Session, name: str, before: Callable[[Plan], None]) -> tuple[Plan, Matrix]:
         """Give a host the address that it would get now, and prove. ``before`` is called with the plan."""

@@ -175,4 +175,4 @@ def make_deployment(
             session.progress(finding.where, finding.line)
     if checked is None:
         refuse(refusals(image_sources.problems(session, facts, planned.steps)))
-    return backend_of(facts.fleet).with_cuts(session, facts, planned)
+    return backend_of(facts.fleet).complete_plan(session, facts, planned)

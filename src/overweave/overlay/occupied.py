@@ -25,16 +25,34 @@ def refusals(facts: FleetFacts) -> list[Refused]:
     for name in facts.fleet.names:
         engine = facts.engines.get(name)
         if engine and (users := users_on(engine, network)):
-            first = users[0].name
+            first = "$c" if users[1:] else users[0].name
             leave = f"docker network disconnect {network} {first}"
             if not engine.network(network):
                 # Its engine can't free what a running container has there.
                 leave = f"docker stop {first}; docker network disconnect -f {network} {first}"
+            if users[1:]:
+                leave = f"for c in {' '.join(user.name for user in users)}; do {leave}; done"
             what = f"containers are on the overlay here: {some(map(_with_state, users))}"
             on_hosts.append(
                 Refused(what, host=name, hint=f"take them off it with `{leave}` there, or remove them")
             )
     return [*on_hosts, *backend_of(facts.fleet).network_users(facts, network)]
+
+
+def describe_stranded(facts: FleetFacts) -> list[str]:
+    """Return a sentence about the containers that have left the network, and still need it to start."""
+    network = facts.fleet.network.name
+    stranded = [
+        f"{one.name} on {host}"
+        for host, engine in facts.engines.items()
+        for one in engine.containers
+        if one.mode == network and MANAGED_LABELS.isdisjoint(one.labels)
+    ]
+    sentence = (
+        f"These were created with `--network {network}`, and can't start again without it, even though they "
+        f"are disconnected: {some(stranded)}. Create them again on another network."
+    )
+    return [sentence] if stranded else []
 
 
 def users_on(engine: Engine, network: str) -> tuple[Container, ...]:

@@ -15,10 +15,11 @@ from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.routed import KEY
-from overweave.remote.steps import Plan
+from overweave.remote.steps import Plan, RemoveNetwork
 from overweave.remote.steps.policy import SetPolicy
 
 from . import deploy, flannel, network, preflight
+from .replacement import add_reconnections
 
 if TYPE_CHECKING:
     from overweave.overlay.backend import Status
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 class RoutedBackend(Backend):
     noun, scope = "routed network", "local"
     overlay_driver, ipv6 = False, True
-    skips_unreachable = True
+    skips_unreachable = reconnects_containers = True
     convergence_seconds = 10.0
     instead_of_store = "`fab status` shows its slices; each host has the list of all"
 
@@ -92,7 +93,9 @@ class RoutedBackend(Backend):
                 raise Refused("its agent is not as this version deploys it", host=name, hint=hint)
         return {KEY: key}
 
-    def with_cuts(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
+    def complete_plan(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
+        if any(isinstance(step, RemoveNetwork) for step in plan.steps):
+            plan = add_reconnections(session, facts, plan)
         if not any(isinstance(step, SetPolicy) and step.rules for step in plan.steps):
             return plan
         from .cuts import with_cuts

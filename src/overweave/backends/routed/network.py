@@ -25,7 +25,8 @@ OPTIONS_LABEL = "io.overweave.options"
 
 
 def mode_of(fleet: Fleet) -> str:
-    return TUNNEL if fleet.tunnel else fleet.routed.mode or VXLAN
+    """A network that was encrypted while it ran keeps VXLAN, inside the tunnel."""
+    return TUNNEL if fleet.tunnel and not fleet.tunnel.keeping else fleet.routed.mode or VXLAN
 
 
 def _overhead(fleet: Fleet) -> int:

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from shlex import quote
 
-from overweave.agent.routed_config import PEER_PORT, Config, Member
+from overweave.agent.routed_config import PEER_PORT, TUNNEL, VXLAN, Config, Member
 from overweave.core.errors import Refused, refuse
 from overweave.core.model import Host
 from overweave.overlay import anchor, occupied
+from overweave.overlay.addresses import underlay_addresses
 from overweave.overlay.backend_removal import Removal
 from overweave.overlay.images import forget_deployment
 from overweave.overlay.leaving import WHY, answering, engine_down
@@ -21,6 +22,7 @@ from overweave.remote.facts.live import Live
 from overweave.remote.steps import (
     LeaveNetwork,
     Plan,
+    ProvePairs,
     RemoveContainer,
     RemoveFile,
     RemoveNetwork,
@@ -38,7 +40,6 @@ from .deploy import run_agent
 
 class RoutedRemoval(Removal):
     readdress_cost = "Its containers keep running"
-    stays_in_tunnel = "a routed network can't move out of the tunnel"
 
     def plan_leave(
         self, session: Session, live: Live, name: str, address: str, *, disconnect: bool
@@ -87,6 +88,23 @@ class RoutedRemoval(Removal):
                 f"{name} is not dead: its agent answers", hint="leave --dead out, or power it off first"
             )
         return make_plan(Stage("other hosts", tuple(_forget(facts, gone, name, retire=True)))), gone.address
+
+    def plan_readdress_all(self, facts: FleetFacts) -> Plan:
+        configs, own = slices.configs(facts.fleet, facts.hosts), underlay_addresses(facts)[0]
+        latest = slices.newest(facts.fleet, facts.hosts)
+        if not latest or all(config.mode != TUNNEL for config in configs.values()):
+            return Plan()
+        members = tuple(sorted(config.own._replace(address=own[n].address) for n, config in configs.items()))
+        wanted = latest._replace(mode=VXLAN, members=members, serial=latest.serial + 1)
+        steps = (
+            step
+            for name, config in configs.items()
+            for step in run_agent(name, facts.hosts[name].routed, wanted._replace(number=config.number))
+        )
+        return make_plan(
+            Stage("slices", tuple(steps), guarded=True),
+            Stage("proof", (ProvePairs("", "if one is red, all hosts go back", facts.fleet.names),)),
+        )
 
     def prepare_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
         return start_engines(facts)

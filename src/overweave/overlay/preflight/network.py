@@ -55,7 +55,7 @@ def attributes(facts: FleetFacts) -> Iterator[Finding]:
 
 def in_use(facts: FleetFacts) -> Iterator[Finding]:
     """Users of a network that is to be replaced: they prevent its removal."""
-    if addresses(facts)[1]:
+    if addresses(facts)[1] or backend_of(facts.fleet).reconnects_containers:
         return
     name = facts.fleet.network.name
     networks = (host.network(name) for host in facts.hosts.values())

@@ -43,7 +43,9 @@ def _keeping(hosts: Mapping[str, HostFacts], inside: IPv4Network | None) -> set[
     then all can leave the tunnel again without a restart. ``inside``: the range of the existing tunnel."""
     keeping, new = set(), []
     for name, host in hosts.items():
-        if settings := host.tunnel.settings:
+        if host.routed.has_vxlan and not is_in_overlay(host):
+            keeping.add(name)
+        elif settings := host.tunnel.settings:
             if settings.keeps:
                 keeping.add(name)
         elif not is_in_overlay(host):

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.overlay.addresses import addresses
+from overweave.overlay.backend import backend_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import ClosePorts, Plan, ProvePairs, RouteOverlay, Stage, make_plan
 
@@ -58,6 +59,8 @@ def move_out(facts: FleetFacts, batch: Batch) -> Plan:
     """The plan that opens the overlay's ports, and sends it past the tunnel. The tunnel itself stays."""
     tunnels = tunnels_of(facts)
     opened = tuple(ClosePorts(name, OUT_OF, (), t.closed) for name, t in tunnels.items() if t.closed)
+    if at_once := backend_of(facts.fleet).removal.plan_readdress_all(facts):
+        return make_plan(Stage("ports", opened, guarded=True), *at_once.stages)
     # A host without routes or an address of its own is still to get both.
     inside = [n for n, t in tunnels.items() if t.routes.ports or (t.settings and not t.settings.keeps)]
     order = sorted(inside, key=lambda name: bool((s := tunnels[name].settings) and s.relays))

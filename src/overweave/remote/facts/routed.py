@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from overweave.agent.policy import CLOSED, MOST_BYTES, POLICY_FILE, Rule, parse_policy
 from overweave.agent.policy import GATE_FILE as GATE_FILE
 from overweave.agent.records import parse
-from overweave.agent.routed_config import Config, parse_config
+from overweave.agent.routed_config import VXLAN, Config, parse_config
 from overweave.agent.routed_errors import MAX_MESSAGE_LENGTH, parse_errors
 from overweave.core.command import Result, query_file
 from overweave.core.frozen import frozen
@@ -62,6 +62,10 @@ class RoutedFacts(ServiceFacts):
     """False if its program fails to check the kernel, or prints not even an empty line."""
     revision: int = 0
     """That of its policy; 0 if it has none, or if somebody has edited the policy on the host."""
+
+    @property
+    def has_vxlan(self) -> bool:
+        return self.config is not None and self.config.mode == VXLAN
 
     def is_of(self, network: str) -> bool:
         """A host has at most one routed network."""

@@ -14,7 +14,7 @@ from overweave.core.protocols import Engine, unless_gone
 from overweave.remote.facts.store import address_mask
 from overweave.remote.facts.store.records import ENDPOINTS
 from overweave.remote.facts.swarm.migration import kept
-from overweave.remote.undo import UndoRecord
+from overweave.remote.undo import UndoRecord, if_exists
 
 from .base import HostStep, MoveStep, Removal, Repair, no_undo, some
 from .context import StepContext
@@ -69,6 +69,52 @@ class LeaveNetwork(Removal):
 
 
 @frozen
+class DetachContainer(HostStep):
+    """Disconnect a container from a network that is about to be replaced. It has these ``settings`` there."""
+
+    container: str
+    network: str
+    settings: Mapping[str, Any] = field(repr=False)
+
+    def __str__(self) -> str:
+        return f"disconnect {self.container} from {self.network} for a moment"
+
+    def run(self, context: StepContext) -> None:
+        engine = context.engine(self.host)
+        context.retry(lambda: _disconnect(engine, self.network, self.container))
+
+    def undo(self) -> UndoRecord:
+        name, listed = (
+            shlex.quote(self.container),
+            "{{range $k, $_ := .NetworkSettings.Networks}}{{println $k}}{{end}}",
+        )
+        is_connected = f"docker inspect -f '{listed}' {name} | grep -qxF {shlex.quote(self.network)}"
+        connect = shlex.join(_connect_words(self.network, self.container, self.settings))
+        return UndoRecord("engine", if_exists("container", self.container, f"{is_connected} || {connect}"))
+
+
+@frozen
+class ReattachContainer(HostStep):
+    """Connect the container of a `DetachContainer` to the new network."""
+
+    detached: DetachContainer
+
+    def __str__(self) -> str:
+        return str(self._reconnection)
+
+    @property
+    def _reconnection(self) -> ReconnectContainer:
+        was = self.detached
+        return ReconnectContainer(self.host, self.why, was.container, was.network, was.settings)
+
+    def run(self, context: StepContext) -> None:
+        self._reconnection.run(context)
+
+    def undo(self) -> UndoRecord:
+        return _undo_connection(self.detached.network, self.detached.container)
+
+
+@frozen
 class ConnectContainer(HostStep):
     """Connect a container, running or not, to a network by its name. ``address`` is "" for any."""
 
@@ -92,9 +138,13 @@ class ConnectContainer(HostStep):
         context.retry(lambda: _connect(engine, self.network, self.container, settings), also=UNKNOWN)
 
     def undo(self) -> UndoRecord:
-        words = shlex.join(("docker", "network", "disconnect", "-f", self.network, self.container))
-        # The container may not have been connected yet.
-        return UndoRecord("engine", f"{words} > /dev/null 2>&1\ntrue\n")
+        return _undo_connection(self.network, self.container)
+
+
+def _undo_connection(network: str, container: str) -> UndoRecord:
+    words = shlex.join(("docker", "network", "disconnect", "-f", network, container))
+    # The container may not have been connected yet.
+    return UndoRecord("engine", f"{words} > /dev/null 2>&1\ntrue\n")
 
 
 @frozen
@@ -258,13 +308,19 @@ def _disconnect(engine: Engine, network: str, container: str) -> None:
 
 
 def _connect_command(network: str, container: str, settings: Mapping[str, Any]) -> str:
+    return f"`{shlex.join(_connect_words(network, container, settings))}`"
+
+
+def _connect_words(network: str, container: str, settings: Mapping[str, Any]) -> list[str]:
     options = [("--alias", alias) for alias in settings.get("Aliases", ())]
     options += [("--link", link) for link in settings.get("Links", ())]
     options += [("--driver-opt", f"{key}={value}") for key, value in settings.get("DriverOpts", {}).items()]
-    if address := settings.get("IPAMConfig", {}).get("IPv4Address"):
-        options.append(("--ip", address))
-    words = [str(word) for option in options for word in option]
-    return f"`{shlex.join(['docker', 'network', 'connect', *words, network, container])}`"
+    fixed = settings.get("IPAMConfig", {})
+    options += [("--ip", fixed.get("IPv4Address")), ("--ip6", fixed.get("IPv6Address"))]
+    options += [("--link-local-ip", address) for address in fixed.get("LinkLocalIPs") or ()]
+    options += [("--gw-priority", settings.get("GwPriority"))]
+    words = [str(word) for option in options if option[1] for word in option]
+    return ["docker", "network", "connect", *words, network, container]
 
 
 def _left_disconnected(

@@ -143,12 +143,13 @@ def kept(endpoint: Mapping[str, Any], id_: str) -> dict[str, Any]:
     """The settings with which an engine can connect a container to a network again as it was. ``endpoint`` is
     the engine's description of the connection, and ``id_`` the container's id."""
     # The engine itself adds the short id, and refuses a request that has it.
-    aliases = [a for a in endpoint.get("Aliases") or () if not id_.startswith(str(a))]
+    aliases = [a for a in endpoint.get("Aliases") or () if a != id_[:12]]
     settings = {
         "Aliases": aliases,
         "Links": endpoint.get("Links"),
         "DriverOpts": endpoint.get("DriverOpts"),
         "IPAMConfig": endpoint.get("IPAMConfig"),
+        "GwPriority": endpoint.get("GwPriority"),
     }
     return {key: value for key, value in settings.items() if value}
 
