@@ -8,14 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from ipaddress import IPv4Network
 
 from overweave.core.engine_versions import FIRST_FOR_ROUTED, FIRST_WITHOUT_A_STORE, version
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
-from overweave.core.model import AUTO, CONSUL, ETCD, ROUTED, SWARM, TITLES, Fleet
+from overweave.core.model import AUTO, CONSUL, ETCD, ROUTED, SWARM, TITLES, Fleet, Network
 from overweave.core.protocols import Progress
 from overweave.overlay.preflight.engine import forbidding_swarm
+from overweave.overlay.tunnel.interface import is_in_overlay
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
 
@@ -31,10 +33,25 @@ ANNOUNCED = {
 
 def with_choice(fleet: Fleet, hosts: Mapping[str, HostFacts], progress: Progress | None) -> Fleet:
     """The fleet with the backend that ``auto`` stands for."""
+    if network := _find_only_network(fleet, hosts):
+        fleet = replace(fleet, network=network)
+        if progress:
+            progress("", f"the hosts' network is {network.name}")
     name, why = choose_backend(fleet, hosts)
     if progress and name in ANNOUNCED:
         progress("", f"{ANNOUNCED[name]}: {why}")
     return replace(fleet, backend=name)
+
+
+def _find_only_network(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Network | None:
+    """Find a routed network that has taken the place of the default one, as after a move from a swarm."""
+    wanted = fleet.network
+    found = {(c.network, c.subnet) for host in hosts.values() if (c := host.routed.config)}
+    is_default = not wanted.decided and (wanted.name, wanted.subnet) == (Network.name, Network.subnet)
+    if not is_default or len(found) != 1 or any(map(is_in_overlay, hosts.values())):
+        return None
+    ((name, subnet),) = found
+    return None if name == wanted.name else replace(wanted, name=name, subnet=IPv4Network(subnet))
 
 
 def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, str]:

@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from rich.console import Group
+from rich.text import Text
 
 from overweave.backends.swarm.staying import describe_staying
 from overweave.core.errors import OverweaveError, Unreachable, UsageError
@@ -19,6 +20,7 @@ from overweave.hosts import destroy
 from overweave.inventory.hosts_option import parse_host
 from overweave.networks.declared.plan import without_listed
 from overweave.overlay.bench.untune import make_untuning
+from overweave.overlay.occupied import describe_stranded
 from overweave.overlay.restarts import describe_deleted
 from overweave.remote.steps import Plan
 
@@ -51,6 +53,8 @@ def destroy_overlay(c: FleetContext, options: Options = DESTROYING, dead: str = 
     gone = [_dead_host(c, options, name, progress) for name in comma_list(dead)]
     names = [host.name for host in gone]
     wanted = replace(wanted, hosts=tuple(host for host in wanted.hosts if host.name not in names))
+    # A second run must not go on to the network that the containers have moved to.
+    wanted = replace(wanted, network=replace(wanted.network, decided=True))
     if not wanted.hosts:
         raise UsageError("--dead names all hosts", hint="then nothing is left to remove")
     with _advising_dead(wanted, names, options.inventory), start(c, options, progress, among=wanted) as run:
@@ -63,6 +67,8 @@ def destroy_overlay(c: FleetContext, options: Options = DESTROYING, dead: str = 
             run.print("nothing to do: nothing of Overweave is here")
             return
         run.print(Group(run.text_of(plan), *describe_staying(without_listed(facts))))
+        for sentence in describe_stranded(facts):
+            run.print(Text(f"warning: {sentence}", style="bold yellow"))
         if options.dry_run:
             return
         hosts = listed_first(session.fleet.names, 5)

@@ -25,7 +25,7 @@ from overweave.overlay.doctor.silent import with_silent
 from overweave.remote.steps import DisconnectEndpoint, Plan, RejoinNetwork
 
 from .executor import FleetContext, Section, cluster_task
-from .options import CHANGING, CHECKING, Options, exit_unless
+from .options import CHANGING_NETWORK, CHECKING_NETWORK, Options, exit_unless
 from .runner import Run, start
 from .session import confirm, confirmed, show
 
@@ -33,7 +33,7 @@ UNASKED = "what needs a yes was not changed"
 
 
 @cluster_task(section=Section.START, featured=5, read_only=True)
-def doctor(c: FleetContext, options: Options = CHECKING) -> None:
+def doctor(c: FleetContext, options: Options = CHECKING_NETWORK) -> None:
     """
     Find what is wrong with networks in use.
 
@@ -65,7 +65,7 @@ def doctor(c: FleetContext, options: Options = CHECKING) -> None:
     },
     iterable=["gone"],
 )
-def repair(c: FleetContext, options: Options = CHANGING, gone: list[str] | None = None) -> None:
+def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str] | None = None) -> None:
     """
     Fix what doctor finds, and check again.
 

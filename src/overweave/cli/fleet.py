@@ -60,7 +60,7 @@ def fleet(
         chosen = replace(chosen, hosts=left)
     changes: dict[str, Any] = {}
     if network is not None:
-        changes["name"] = network
+        changes |= {"name": network, "decided": True}
     if subnet is not None:
         try:
             changes["subnet"] = parse_subnet(subnet)

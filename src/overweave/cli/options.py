@@ -116,6 +116,7 @@ class Options:
 
 HOSTS = Options(("inventory", "accept_new_host_keys"))
 READING = HOSTS.plus("json")
+READING_NETWORK = READING.plus("network")
 CHECKING = READING.plus("wait_lock")
 """A task that has ``--wait-lock`` locks the hosts."""
 ROTATING = CHECKING.plus("dry_run")

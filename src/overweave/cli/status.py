@@ -18,13 +18,13 @@ from overweave.overlay.status import summarize
 from overweave.remote.facts import audit_log
 
 from .executor import FleetContext, Section, cluster_task
-from .options import HOSTS, READING, Options, exit_unless
+from .options import HOSTS, READING, READING_NETWORK, Options, exit_unless
 from .runner import start
 from .session import open_session, show
 
 
 @cluster_task(section=Section.INSPECT, featured=1, read_only=True)
-def status(c: FleetContext, options: Options = READING) -> None:
+def status(c: FleetContext, options: Options = READING_NETWORK) -> None:
     """
     Show engines, swarm or store, gossip and networks.
 

@@ -100,13 +100,15 @@ class Host:
 @frozen
 class Network:
     """``mtu`` is the underlay's, in bytes; None: the smallest of the hosts' interfaces and paths. ``ipv6``:
-    containers have IPv6 addresses, too; None leaves that as it is."""
+    containers have IPv6 addresses, too; None leaves that as it is. Unless somebody has ``decided`` on the
+    name, hosts whose only network is a routed one keep theirs."""
 
     name: str = "overweave"
     subnet: IPv4Network = IPv4Network("10.211.0.0/16")
     mtu: int | None = None
     options: Mapping[str, str] = field(default_factory=dict)
     ipv6: bool | None = None
+    decided: bool = field(default=False, compare=False, repr=False)
 
 
 CONTAINER, SERVICE = "container", "service"

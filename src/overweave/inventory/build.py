@@ -44,7 +44,7 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
     unnamed = model.BUSYBOX if images.archive_of(model.BUSYBOX) else images.probe
     fleet = model.Fleet(
         hosts=tuple(hosts),
-        network=model.Network(**dict(wanted.network)),
+        network=model.Network(**dict(wanted.network), decided="name" in wanted.network.model_fields_set),
         store=_build_store(wanted.store, wanted.backend),
         images=replace(images, probe=wanted.images.probe or unnamed),
         backend=wanted.backend,

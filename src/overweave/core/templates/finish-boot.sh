@@ -37,7 +37,8 @@ start_engine() { # systemd takes three starts a minute for an engine that can't 
 policy='.HostConfig.RestartPolicy.Name'
 format="{{if or (and .State.Error (ne $policy \"no\")) (eq $policy \"always\" \"unless-stopped\")}}{{.Id}}"
 format="$format {{if .State.Error}}error{{else}}{{.Created}}{{end}} {{.Name}}"
-format=$format'{{range $name, $its := .NetworkSettings.Networks}} {{$name}}={{$its.NetworkID}}{{end}}{{end}}'
+attached='{{range $name, $its := .NetworkSettings.Networks}} {{$name}}={{$its.NetworkID}}{{end}}'
+format="$format$attached{{end}}"
 given_up() {
   timeout 60 docker ps -aq --no-trunc --filter status=exited --filter status=created |
     xargs -r timeout 60 docker inspect --format "$format" |
@@ -121,6 +122,14 @@ start() { # ID NAME
   echo "$2 does not start: $said"
 }
 
+# Docker starts a sidecar (`--network container:`) before its swarm is up, and so before the container that it joins.
+shared_networks() { # ID: prints the networks of the container whose namespace it uses, if that runs
+  mode=$(timeout 20 docker inspect --format '{{.HostConfig.NetworkMode}}' "$1" 2> /dev/null)
+  case $mode in
+  container:*) timeout 20 docker inspect --format "{{if .State.Running}}$attached{{end}}" "${mode#*:}" 2> /dev/null ;;
+  esac
+}
+
 containers() { # OVERLAYS
   given_up > "$tried/list"
   began=$(moment ExecMainStartTimestamp)
@@ -134,6 +143,7 @@ containers() { # OVERLAYS
     "$aside_prefix"*) docker rename "$id" "${name#$aside_prefix}" && name=${name#$aside_prefix} ;;
     esac
     ours=
+    [ "$networks" ] || networks=$(shared_networks "$id")
     for network in $networks; do
       case " $(echo $1) " in
       *" ${network#*=} "* | *" ${network%%=*} "*) ours=1 ;;

@@ -27,6 +27,7 @@ CHECKS: tuple[Check, ...] = (
     endpoints.aliases,
     containers.without_network,
     containers.without_overlay,
+    containers.check_network_modes,
     leftovers.devices,
     leftovers.namespaces,
     engines.booting,

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from shlex import quote
 
 from overweave.core.findings import error, warning
+from overweave.core.printable import one_line
+from overweave.overlay.backend import backend_of
 from overweave.overlay.network import users_containers
+from overweave.overlay.occupied import users_on
 from overweave.remote.facts.attachments import Attachment
 from overweave.remote.facts.live import Live
 
@@ -72,3 +76,22 @@ def without_overlay(live: Live, places: Places) -> Iterator[Fault]:
                 seen = f"{container} runs without its network {name}: the host has left the swarm since"
                 fix = f"`docker network connect {name} {container}` there, with --ip and --alias as they were"
                 yield Fault(error("containers.unplugged", seen, fix=fix, host=host))
+
+
+def check_network_modes(live: Live, places: Places) -> Iterator[Fault]:
+    """Find containers that have moved to our network from one that is gone. At each start, the engine looks
+    for the network with which a container was created."""
+    ours = live.fleet.network.name
+    known = [network for host in live.facts.hosts.values() for network in host.networks]
+    if backend_of(live.fleet).hides_networks(live.facts):
+        return
+    for host, engine in live.facts.engines.items():
+        # A worker lists only the swarm's networks that it uses.
+        networks = [*engine.networks, *(network for network in known if network.scope != "local")]
+        for one in users_on(engine, ours):
+            exists = any(one.mode == network.name or network.id.startswith(one.mode) for network in networks)
+            if not exists and one.mode not in ("default", *ALWAYS, *one.networks):
+                mode = quote(one_line(one.mode, 100))
+                seen = f"{one.name} can't start again: it was created on network {mode}, which is gone"
+                fix = f"`docker network create --internal {mode}` there lets it start; then recreate it on {ours}"
+                yield Fault(error("containers.mode", seen, fix=fix, host=host))
