@@ -120,10 +120,12 @@ def test_containers_work_and_are_measured_on_hosts_named_by_fqdn(backend, tmp_pa
 
         for name, host in containers.items():
             bed.do(host, f"docker rm -f {name}")
-        if backend in OLD_ENGINES:
+        if backend == "consul":
             fleet.fab("store-remove-server", fleet.names[2], "--yes").ok()
-        assert OF_TWO in fleet.fab("remove-host", fleet.targets[2], "--yes").ok().out
-        assert GREEN in fleet.fab("add-host", fleet.targets[2], "--yes", hosts=2).ok().out
+        # etcd can't do with two servers.
+        if backend != ETCD:
+            assert OF_TWO in fleet.fab("remove-host", fleet.targets[2], "--yes").ok().out
+            assert GREEN in fleet.fab("add-host", fleet.targets[2], "--yes", hosts=2).ok().out
         fleet.fab("destroy-overlay", "--yes").ok()
         assert_nothing_is_left(bed, ("host1", "host2", "host3"))
 
