@@ -73,8 +73,9 @@ engine)
 esac
 # What could not be taken back is tried again by the next run, and at the next boot.
 [ "$failed" = 0 ] || exit 1
-# At a boot the engine waits for this: a question to it would never be answered.
-if [ "$1" != boot ]; then
+# At a boot the engine waits for this: a question to it would never be answered. Nor would one to an engine that
+# can't start, whose socket still takes connections.
+if [ "$1" != boot ] && { timeout 30 docker version > /dev/null 2>&1; [ $? != 124 ]; }; then
   # An engine makes this bridge with the first overlay, and never removes it. One that leaves a swarm in the first
   # seconds forgets what its ingress network has there ("timeout while waiting for ingress network removal", 20.10).
   [ "$(docker info --format '{{.Swarm.LocalNodeState}}' 2> /dev/null)" != inactive ] ||
