@@ -285,6 +285,21 @@ def test_a_container_does_not_get_the_flows_of_the_last_owner_of_its_address(fle
     assert f"no container has that address: {gone} -> t-db (host2) tcp/81" in found["suggestion"]
 
 
+def test_jobs_that_end_between_two_readings_are_named(fleet):
+    db = run(fleet, "host2", "t-db")
+    job = "docker run --rm --name t-job$port --network overweave"
+    job += f' {fleet.image} sh -c "sleep 1; nc -w 1 {db} $port"'
+    loop = f"while :; do for port in 81 82; do {job}; done; done"
+    fleet.do(
+        "host1", f"echo {shlex.quote(loop)} > /run/jobs; systemd-run --collect --unit t-jobs sh /run/jobs"
+    )
+    seen = counts(report(fleet, "--seconds", "25", *TWO)["flows"])
+    assert {(client, port) for client, _, _, port in seen if client.startswith("t-")} == {
+        ("t-job81", 81),
+        ("t-job82", 82),
+    }
+
+
 @pytest.mark.long
 def test_many_outside_clients_become_one_flow_unless_a_policy_tells_them_apart(fleet):
     run(fleet, "host2", "t-web", "-p 8181:81")

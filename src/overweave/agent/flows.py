@@ -119,14 +119,17 @@ class Host:
             if self._network in ((listed.get("NetworkSettings") or {}).get("Networks") or {}):
                 # It may stop meanwhile.
                 with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                    found += self._of_container(
+                    found += self.read_container(
                         engine.get(f"/containers/{listed['Id']}/json"), listed, ingress
                     )
         self.owners += _of_swarm(engine, self._network)
         found += _summed(self._of_host())
         return merged(filter(self.matters, found))
 
-    def _of_container(self, raw: Any, listed: Any, ingress: Collection[str]) -> Iterator[Counted]:
+    def read_container(
+        self, raw: Any, listed: Any, ingress: Collection[str], namespace: str = ""
+    ) -> Iterator[Counted]:
+        """Yield a container's flows, and add it to the owners. ``namespace`` is for one that has ended."""
         endpoints = raw["NetworkSettings"]["Networks"] if raw and raw["State"]["Pid"] else {}
         if not (first := endpoints.get(self._network, {}).get("IPAddress")):
             return
@@ -142,7 +145,7 @@ class Host:
             bound = port.get("IP", "") if port.get("IP", "").strip("0.:") else ""
             self._published[port["Type"], bound, port.get("PublicPort", -1)] = first, port["PrivatePort"]
         own = {address: address for address in addresses}
-        with inside(f"/proc/{raw['State']['Pid']}/ns/net"):
+        with inside(namespace or f"/proc/{raw['State']['Pid']}/ns/net"):
             tables = [tracked(), *([ipv6_sockets()] if addresses[1:] else [])]
             with contextlib.suppress(OSError):
                 # An overlay's containers leave by docker_gwbridge, which is none of their listed networks.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import partial
 from ipaddress import ip_address, ip_network
@@ -15,7 +15,7 @@ from overweave.agent.records import is_ip
 from overweave.core.errors import Refused
 from overweave.core.printable import one_line
 from overweave.overlay.backend import backend_of
-from overweave.overlay.check.agents import Agent
+from overweave.overlay.check.agents import LIFE_SECONDS, Agent
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
@@ -39,19 +39,39 @@ class Answer(NamedTuple):
 def watch_flows(session: Session, seconds: float = 0) -> Flows:
     """All that the hosts remember at any time within ``seconds``. Raises `Refused` without the network."""
     facts = session.read_only(partial(gather_facts, session))
-    read = partial(session.read_only, partial(gather_flows, session, facts))
     session.progress("", "reading connections" + f" for {seconds:g} s" * bool(seconds))
-    end, seen = session.clock.monotonic() + seconds, read()
-    while (left := end - session.clock.monotonic()) > 0:
-        session.clock.pause(min(left, AGAIN_SECONDS))
-        now = read()
-        flows, dropped = _highest((*seen.flows, *now.flows)), _highest((*seen.dropped, *now.dropped))
-        seen = Flows(seen.network, flows, dropped, {**seen.unread, **now.unread})
-    return replace(seen, seconds=seconds)
+    with ExitStack() as stack:
+
+        def follow_jobs(name: str) -> Agent:
+            agent = Agent(session, session.hosts[name], "flow_jobs", seconds=LIFE_SECONDS + int(seconds))
+            return stack.enter_context(closing(agent))
+
+        jobs = session.each(session.fleet.names if seconds else (), follow_jobs).values
+        read = partial(session.read_only, partial(gather_flows, session, facts, jobs=jobs))
+        end, seen = session.clock.monotonic() + seconds, read()
+        while (left := end - session.clock.monotonic()) > 0:
+            session.clock.pause(min(left, AGAIN_SECONDS))
+            now = read()
+            flows, dropped = _highest((*seen.flows, *now.flows)), _highest((*seen.dropped, *now.dropped))
+            seen = Flows(seen.network, flows, dropped, {**seen.unread, **now.unread})
+    return replace(seen, flows=_drop_unnamed_copies(seen.flows), seconds=seconds)
 
 
-def gather_flows(session: Session, facts: FleetFacts, rules: Sequence[Rule] = ()) -> Flows:
-    """Many outside addresses become one flow only if the hosts' policy and ``rules`` treat them alike."""
+def _drop_unnamed_copies(flows: Sequence[Flow]) -> tuple[Flow, ...]:
+    """A server remembers a job's connection after the job has ended, and then knows only its address."""
+
+    def find_ends(flow: Flow) -> tuple[object, ...]:
+        return flow.client.address, flow.server.address, flow.protocol, flow.port
+
+    known = {find_ends(flow) for flow in flows if flow.is_named}
+    return tuple(flow for flow in flows if flow.is_named or find_ends(flow) not in known)
+
+
+def gather_flows(
+    session: Session, facts: FleetFacts, rules: Sequence[Rule] = (), jobs: Mapping[str, Agent] | None = None
+) -> Flows:
+    """Many outside addresses become one flow only if the hosts' policy and ``rules`` treat them alike.
+    ``jobs`` are the hosts' programs that catch containers which end between two readings."""
     network, hosts = facts.fleet.network.name, {name: facts.hosts[name] for name in session.fleet.names}
     having = {name: its for name, host in hosts.items() if (its := host.network(network)) and its.spans_hosts}
     if not having:
@@ -70,6 +90,7 @@ def gather_flows(session: Session, facts: FleetFacts, rules: Sequence[Rule] = ()
     apart = {one for allow in allows if allow.kind == RANGES for one in allow.values}
     apart.update(address for host in hosts.values() for address in _addresses(host))
     answers: dict[str, Answer] = {}
+    ended: list[tuple[str, Answer]] = []
     unread = {name: "its engine does not run" for name, host in hosts.items() if not host.running}
 
     def ask(name: str) -> None:
@@ -83,7 +104,9 @@ def gather_flows(session: Session, facts: FleetFacts, rules: Sequence[Rule] = ()
         with closing(Agent(session, session.hosts[name], "flows")) as program:
             try:
                 answers[name] = answer = decode(program.ask("read", *arguments))
-            except ValueError as e:
+                if jobs and name in jobs:
+                    ended.extend((name, decode(one)) for one in jobs[name].ask("read", *arguments[:3]))
+            except (ValueError, TypeError) as e:
                 unread[name] = one_line(e, 200)
                 return
         if answer.left_out:
@@ -91,6 +114,12 @@ def gather_flows(session: Session, facts: FleetFacts, rules: Sequence[Rule] = ()
 
     session.each(having, ask).all()
     flows, dropped = named(answers, hosts, ranges, policy)
+    # Jobs often get one address after each other, so each is named alone.
+    owners = {name: Answer(answer.owners, [], [], 0) for name, answer in answers.items()}
+    for name, job in ended:
+        witnessed = [flow._replace(witnesses=BY_CLIENT | BY_SERVER) for flow in job.flows]
+        with_job = owners | {name: Answer([*owners[name].owners, *job.owners], witnessed, [], 0)}
+        flows = _highest((*flows, *named(with_job, hosts, ranges, policy)[0]))
     return Flows(network, flows, dropped, {name: unread[name] for name in hosts if name in unread})
 
 

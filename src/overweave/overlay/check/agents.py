@@ -39,9 +39,11 @@ class _Report:
 class Agent:
     """A program of `overweave.agent` that answers as `agent.check` does. Raises `ConnectionProblem`."""
 
-    def __init__(self, session: Session, host: Reader, program: str, *arguments: str) -> None:
+    def __init__(
+        self, session: Session, host: Reader, program: str, *arguments: str, seconds: int = LIFE_SECONDS
+    ) -> None:
         self._session, token = session, secrets.token_hex(8)
-        self._program = Program(host, program, token, arguments, _Report(), seconds=LIFE_SECONDS, limit=LIMIT)
+        self._program = Program(host, program, token, arguments, _Report(), seconds=seconds, limit=LIMIT)
 
     def ask(self, name: str, *arguments: object) -> Any:
         """The answer, which is not trusted. Raises `ValueError` with the reason if there is none."""
