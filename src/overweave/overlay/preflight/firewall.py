@@ -254,8 +254,8 @@ def engine_chains(facts: FleetFacts) -> Iterator[Finding]:
             yield warning(
                 "firewall.engine-chains",
                 "the engine's chains are gone from iptables",
-                matters="published ports and egress from containers are dead (moby/moby#50443, "
-                "firewalld/firewalld#503)",
+                matters="containers on the engine's bridges lose their egress, and published ports depend "
+                "on docker-proxy (moby/moby#50443, firewalld/firewalld#503)",
                 fix="`systemctl restart docker`",
                 host=name,
             )

@@ -46,6 +46,7 @@ def _lack_of_space(facts: FleetFacts, name: str) -> Iterator[Finding]:
                     "resources.disk", "/run is full", matters=matters, fix=MAKE_ROOM_IN_RUN, host=name
                 )
             continue
+        make_room = f"make room: see `docker system df` and `du -xhd 2 $(stat -c %m {path})`"
         # A deployment works without its audit log, and warns once.
         grave = warning if path == LOGS else error
         if not disk.writable:
@@ -60,7 +61,7 @@ def _lack_of_space(facts: FleetFacts, name: str) -> Iterator[Finding]:
             yield grave(
                 "resources.disk",
                 f"{path} has {disk.free // MEGA} MB free, and {least // MEGA} MB are needed",
-                fix=f"make room: see `docker system df` and `du -x {path}`",
+                fix=make_room,
                 host=name,
             )
         elif disk.for_images and need and disk.free < AMPLE:
@@ -68,7 +69,7 @@ def _lack_of_space(facts: FleetFacts, name: str) -> Iterator[Finding]:
                 "resources.disk",
                 f"{path} has only {disk.free // MEGA} MB free",
                 matters="a full disk stops the store and the engine",
-                fix=f"make room: see `docker system df` and `du -x {path}`",
+                fix=make_room,
                 host=name,
             )
         if disk.inodes is not None and disk.inodes < INODES:

@@ -123,9 +123,7 @@ def _explain(rule: Rule, where: str, pairs: list[Directed], context: Context) ->
         "why": next(
             (context.lost[name] for pair in pairs for name in pair if name in context.lost), "no answer"
         ),
-        "largest": f"the underlay carries {largest} bytes at most"
-        if largest
-        else "the underlay's MTU is smaller",
+        "largest": f"the underlay carries {largest} bytes at most" if largest else "the cause is unknown",
         "smaller_mtu": _smaller_mtu(largest, context),
         "vxlan": context.vxlan,
         "tunnel": context.tunnel,
@@ -146,9 +144,12 @@ def _hosts_named(where: str, pairs: list[Directed]) -> tuple[str, str]:
 
 
 def _smaller_mtu(largest: int, context: Context) -> str:
+    if not largest:
+        # To replace a network is too costly for a guess.
+        return "`fab preflight` measures the hosts' MTU; if that fits, look for a filter or a shaper"
     if not context.foreign:
         return "set `network: mtu:` to the smallest on the path and deploy with --replace-network"
     # Engines take 50 bytes off the option, whatever VXLAN needs.
     more = max(map(vxlan_overhead, context.vteps.values()), default=VXLAN_OVERHEAD) - VXLAN_OVERHEAD
-    mtu = largest - more if largest else "BYTES"
+    mtu = largest - more
     return f"recreate this network with `-o {MTU_OPTION}={mtu}`, or with `mtu: {mtu}` if `networks:` lists it"

@@ -105,7 +105,7 @@ RULES = (
         "vxlan-port",
         {"-udp", "-u:udp-4789"},
         seen="VXLAN packets don't arrive on the underlay, others do",
-        fix="open UDP {vxlan} from {at_a} to {at_b}; `fab preflight` names the rule that drops it",
+        fix="open UDP {vxlan} from {at_a} to {at_b}; if `fab preflight` names no rule, the cause is unknown",
         issues=("moby#29979", "moby#33416"),
     ),
     GOSSIP_PORT,
@@ -158,16 +158,15 @@ RULES = (
         "vxlan-swallowed",
         {"-udp", signs.FDB_RIGHT, "+u:udp-4789"},
         but={signs.BACK_FDB_WRONG, "+icmp", "-back u:udp-4789"},
-        seen="the FDB entries are right, other VXLAN packets arrive, these don't: they come from another "
-        "address than the entries have, or a device on the path is down",
-        fix="`fab doctor` names routes with another source address; `fab trace` shows the hop",
+        seen="the FDB entries are right, other VXLAN packets arrive, these don't: the cause is unknown",
+        fix="`fab trace` shows the hop that drops them",
     ),
     Rule(
         "vxlan-lost",
         {"-udp", signs.FDB_RIGHT},
         but={signs.BACK_FDB_WRONG, "+icmp", "-back u:udp-4789"},
         seen="the FDB entries are right and packets don't arrive",
-        fix="open UDP {vxlan} from {at_a} to {at_b}; `fab preflight` names the rule that drops it",
+        fix="open UDP {vxlan} from {at_a} to {at_b}; if `fab preflight` names no rule, the cause is unknown",
         issues=("moby#29979", "moby#33416"),
     ),
     replace(ICMP_FILTERED, signs={"-icmp", "+udp", "+connect"}, but={"-back udp"}),
@@ -182,8 +181,9 @@ RULES = (
     Rule(
         "checksum",
         {"+icmp", "-connect"},
+        but={"-back udp"},
         seen="ping passes and TCP doesn't",
-        fix="if the NIC offloads checksums: `ethtool -K INTERFACE tx-checksum-ip-generic off` on both",
+        fix="cause unknown; to rule out the NIC: `ethtool -K INTERFACE tx-checksum-ip-generic off` on both",
         issues=("moby#41775", "moby#46385"),
     ),
     Rule(
@@ -196,9 +196,9 @@ RULES = (
     Rule(
         "stream",
         {"+icmp", "-tcp"},
-        but={"-mtu"},
+        but={"-mtu", "-back udp"},
         seen="TCP connects and its data does not arrive whole",
-        fix="if the NIC offloads segmentation: `ethtool -K INTERFACE tso off gso off` on both",
+        fix="cause unknown; to rule out the NIC: `ethtool -K INTERFACE tso off gso off` on both",
         issues=("moby#41775", "moby#46385"),
     ),
     Rule(

@@ -49,14 +49,14 @@ PATTERNS = [
         {"red": DEAD, "under": ("udp-4789",)},
         {"fdb": {("a", "b"): "10.0.0.2"}},
         "VXLAN packets don't arrive on the underlay, others do (moby#29979, moby#33416): "
-        "open UDP 4789 from 10.0.0.1 to 10.0.0.2; `fab preflight` names the rule that drops it",
+        "open UDP 4789 from 10.0.0.1 to 10.0.0.2; if `fab preflight` names no rule, the cause is unknown",
     ),
     (
         "vxlan-port",
         {"red": DEAD, "under": ("udp-4789",)},
         {"vxlan": 4790},
         "VXLAN packets don't arrive on the underlay, others do (moby#29979, moby#33416): "
-        "open UDP 4790 from 10.0.0.1 to 10.0.0.2; `fab preflight` names the rule that drops it",
+        "open UDP 4790 from 10.0.0.1 to 10.0.0.2; if `fab preflight` names no rule, the cause is unknown",
     ),
     ("gossip-port", {"red": DEAD, "under": ("tcp-7946",)}, {"unseen": {"a": ("b",)}}, GOSSIP_CLOSED),
     ("gossip-port", {"red": DEAD, "under": ("udp-7946",)}, {"unseen": {"b": ("a",)}}, GOSSIP_CLOSED),
@@ -105,18 +105,15 @@ PATTERNS = [
         "vxlan-swallowed",
         {"red": DEAD, "under": ()},
         {"fdb": {("a", "b"): "10.0.0.2"}},
-        "the FDB entries are right, other VXLAN packets arrive, these don't: they come from another "
-        "address than "
-        "the entries have, or a device on the path is down: `fab doctor` names routes with another source "
-        "address; "
-        "`fab trace` shows the hop",
+        "the FDB entries are right, other VXLAN packets arrive, these don't: the cause is unknown: "
+        "`fab trace` shows the hop that drops them",
     ),
     (
         "vxlan-lost",
         {"red": DEAD},
         {"fdb": {("a", "b"): "10.0.0.2"}},
         "the FDB entries are right and packets don't arrive (moby#29979, moby#33416): "
-        "open UDP 4789 from 10.0.0.1 to 10.0.0.2; `fab preflight` names the rule that drops it",
+        "open UDP 4789 from 10.0.0.1 to 10.0.0.2; if `fab preflight` names no rule, the cause is unknown",
     ),
     (
         "icmp-filtered",
@@ -137,30 +134,30 @@ PATTERNS = [
         "mtu",
         {"red": ("mtu",)},
         {},
-        "small packets pass, full-size ones don't: the underlay's MTU is smaller "
+        "small packets pass, full-size ones don't: the cause is unknown "
         "(libnetwork#1021, libnetwork#2661): "
-        "set `network: mtu:` to the smallest on the path and deploy with --replace-network",
+        "`fab preflight` measures the hosts' MTU; if that fits, look for a filter or a shaper",
     ),
     (
         "checksum",
         {"red": ("connect", "tcp")},
         {},
         "ping passes and TCP doesn't (moby#41775, moby#46385): "
-        "if the NIC offloads checksums: `ethtool -K INTERFACE tx-checksum-ip-generic off` on both",
+        "cause unknown; to rule out the NIC: `ethtool -K INTERFACE tx-checksum-ip-generic off` on both",
     ),
     (
         "stream",
         {"red": ("tcp",)},
         {},
         "TCP connects and its data does not arrive whole (moby#41775, moby#46385): "
-        "if the NIC offloads segmentation: `ethtool -K INTERFACE tso off gso off` on both",
+        "cause unknown; to rule out the NIC: `ethtool -K INTERFACE tso off gso off` on both",
     ),
     (
         "stream",
         {"red": ("tcp",), "under": ("tcp-7946",)},
         {"unseen": {"a": ("b",)}, "fdb": {("a", "b"): ""}},
         "TCP connects and its data does not arrive whole (moby#41775, moby#46385): "
-        "if the NIC offloads segmentation: `ethtool -K INTERFACE tso off gso off` on both",
+        "cause unknown; to rule out the NIC: `ethtool -K INTERFACE tso off gso off` on both",
     ),
     (
         "names",
