@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_network
 
 from overweave.agent.policy import (
@@ -27,7 +27,10 @@ from .printable import one_line
 Selector = tuple[str, ...]
 Peer = tuple[str, tuple[str, ...]]
 """The kind and the values of an `Allow`, with at most one host or range."""
-ALL_PORTS = [Ports(protocol) for protocol in (*PROTOCOLS, "other protocols")]
+PortsByPeer = dict[Peer, list[Ports]]
+OTHER_PROTOCOLS = Ports("other protocols")
+ALL_PORTS = [*map(Ports, PROTOCOLS), OTHER_PROTOCOLS]
+UNRESTRICTED: PortsByPeer = {(ANYBODY, ()): ALL_PORTS}
 
 
 class SelectorIndex:
@@ -81,8 +84,24 @@ class _DirectedRules:
         }
         self.index = SelectorIndex(self.grants)
 
-    def find_grants(self, terms: Collection[str]) -> list[_Grants]:
-        return [self.grants[selector] for selector in self.index.find_matching(terms)] or [_Grants([Allow()])]
+    def find_gains(
+        self, subject: Selector, before: _DirectedRules, added: Mapping[Selector, PortsByPeer]
+    ) -> PortsByPeer:
+        """Return what these rules allow a subject beyond those ``before``. Only ``added`` entries can."""
+        had = [before.grants[selector] for selector in before.index.find_matching(subject)]
+        if not had:
+            return {}
+        candidates = [added[selector] for selector in self.index.find_matching(subject)] or [UNRESTRICTED]
+        allowed = grouped((peer, span) for one in candidates for peer, spans in one.items() for span in spans)
+        gains = {
+            peer: _subtract_ports(spans, [span for grants in had for span in grants.find_ports(peer)])
+            for peer, spans in allowed.items()
+        }
+        return {peer: spans for peer, spans in gains.items() if spans}
+
+    def find_added(self, selector: Selector, before: _DirectedRules) -> PortsByPeer:
+        old = before.grants[selector].ports if selector in before.grants else {}
+        return {peer: spans for peer, spans in self.grants[selector].ports.items() if old.get(peer) != spans}
 
 
 def list_new_access(
@@ -99,7 +118,8 @@ def list_new_access(
         named = SelectorIndex({*before.grants, *after.grants})
         combined = {tuple(sorted(set().union(*named.find_matching(terms)))) for terms in containers}
         subjects = sorted({*before.grants, *after.grants, *combined} - {()})
-        gains = {one: _find_gains(before.find_grants(one), after.find_grants(one)) for one in subjects}
+        added = {selector: after.find_added(selector, before) for selector in after.grants}
+        gains = {subject: after.find_gains(subject, before, added) for subject in subjects}
         for subject in subjects:
             # Two spellings of one selector match each other, and must not both be left out.
             matching = named.find_matching(subject)
@@ -108,16 +128,6 @@ def list_new_access(
                 if not any(other.get(peer) == ports for other in wider):
                     lines.append(_describe_access(direction, subject, peer, ports))
     return lines
-
-
-def _find_gains(before: Sequence[_Grants], after: Sequence[_Grants]) -> dict[Peer, list[Ports]]:
-    changed = [grants for grants in after if not any(grants.ports == old.ports for old in before)]
-    allowed = grouped((peer, span) for one in changed for peer, spans in one.ports.items() for span in spans)
-    gains = {
-        peer: _subtract_ports(spans, [span for grants in before for span in grants.find_ports(peer)])
-        for peer, spans in allowed.items()
-    }
-    return {peer: spans for peer, spans in gains.items() if spans}
 
 
 def _subtract_ports(spans: Sequence[Ports], taken: Sequence[Ports]) -> list[Ports]:
@@ -152,7 +162,7 @@ def describe_rule(rule: Rule) -> Iterator[str]:
 def _describe_access(direction: str, selector: Selector, peer: Peer, ports: Sequence[Ports]) -> str:
     ends = _describe_peer(peer), _describe_peer((CONTAINERS, selector))
     client, server = ends if direction == INGRESS else ends[::-1]
-    if Ports("other protocols") in ports:
+    if OTHER_PROTOCOLS in ports:
         closed = ", ".join(map(str, _subtract_ports(ALL_PORTS, ports)))
         listed = f"all ports except {closed}" if closed else "all ports"
     else:
