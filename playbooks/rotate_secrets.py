@@ -44,7 +44,7 @@ def rotate_secrets(
     def replace_keys() -> None:
         if backend() == "swarm":
             runbook.rotate_join_tokens(c, inventory=inventory)
-        elif backend() != "routed":
+        elif backend() == "consul":
             runbook.rotate_gossip_key(c, inventory=inventory)
         runbook.rotate_agent_keys(c, inventory, tunnel=backend() == "routed")
 

@@ -28,7 +28,7 @@ class Requests:
         decoded = Settings.decode(settings)
         self._surveyor, self._rounds = Surveyor(decoded.host, label, ENGINE_SECONDS), Rounds(decoded, kinds)
         self._survey = self._surveyor.survey()
-        return self._survey.listing, self._survey.skipped, self._survey.on_mesh
+        return self._survey.listing, self._survey.skipped
 
     def survey(self) -> Listing:
         """Containers that started after the first survey are left out, so that a check comes to an end."""

@@ -36,7 +36,7 @@ from .capture import (
 from .commands import run
 from .loop import Loop
 from .protocol import report
-from .routed_config import BRIDGE
+from .routed_config import BRIDGE, DEVICE
 from .sockets import family_of, received
 
 TYPE_CHECKING = False
@@ -142,7 +142,8 @@ def main(token: str, port: str, vnis: str, tunnel_port: str, tunnel: str, ranges
     )
     try:
         encrypted, vxlan, gossip = map(packet_socket, wanted)
-        unwrapped = routed_filters(ranges.split(), second_interfaces(links, tunnel, BRIDGE, "lo"))
+        # What enters our VXLAN interface counts when it leaves in its frame.
+        unwrapped = routed_filters(ranges.split(), second_interfaces(links, tunnel, BRIDGE, DEVICE, "lo"))
         routed = [packet_socket(*unwrapped)] if unwrapped else []
     except OSError as e:
         return report(token, "failed", f"no packet socket: {e.strerror}")

@@ -25,17 +25,18 @@ LAYOUTS = {
 }
 """Of a tuple: addresses, protocol, the type of the next attribute, and ports if it is `SOURCE_PORT`. The
 kernel writes them in this order, and to walk the attributes takes seconds on a busy host."""
-SOURCE_PORT, PADDING = struct.pack("=H", 2), bytes(16)
+SOURCE_PORT, ICMP_ID, PADDING = struct.pack("=H", 2), struct.pack("=H", 4), bytes(16)
 
 
 class Tuple(NamedTuple):
-    """One direction of a connection. A protocol without ports has 0."""
+    """One direction of a connection. A protocol without ports has 0. Only ICMP has an ``identifier``."""
 
     source: str
     target: str
     protocol: int
     source_port: int
     target_port: int
+    identifier: int = 0
 
 
 class Connection(NamedTuple):
@@ -55,9 +56,10 @@ def address_text(packed: bytes) -> str:
 
 def _tuple(data: bytes, layout: struct.Struct) -> Tuple:
     source, target, protocol, kind, source_port, target_port = layout.unpack_from(data + PADDING)
+    identifier = source_port if kind == ICMP_ID else 0
     if kind != SOURCE_PORT:
         source_port = target_port = 0
-    return Tuple(address_text(source), address_text(target), protocol, source_port, target_port)
+    return Tuple(address_text(source), address_text(target), protocol, source_port, target_port, identifier)
 
 
 def _connection(message: bytes) -> Connection:

@@ -10,6 +10,7 @@ from .sockets import error_name
 
 RESOLVER = ("127.0.0.11", 53)
 HEADER, TYPE_A, TYPE_AAAA, CLASS_IN, RECURSE = 12, 1, 28, 1, 0x0100
+TYPE_PTR = 12
 FAMILIES = {(TYPE_A, 4): socket.AF_INET, (TYPE_AAAA, 16): socket.AF_INET6}
 TCP_SECONDS = 5
 RETRY_SECONDS = 0.8

@@ -78,14 +78,20 @@ class Expectations:
         others = (server for server in servers if not ip_address(server).is_loopback)
         return not any(ip_address(at) in self._range or self.denial(client, at, DNS, UDP) for at in others)
 
-    def _named(self, direction: str, own: tuple[str, ...], other: tuple[str, ...]) -> list[int]:
-        """A few TCP ports that the rules of one end name, first those for the other end."""
+    def _named(
+        self, direction: str, own: tuple[str, ...], other: tuple[str, ...], protocol: str = TCP
+    ) -> list[int]:
+        """A few ports that the rules of one end name, first those for the other end. 0 stands for all of UDP
+        or ICMP."""
         allows = sorted(
             self.policy.allowing(direction, frozenset(own)) or (),
             key=lambda allow: allow.kind == CONTAINERS and not set(allow.values).issubset(other),
         )
         ports = (
-            span.first for allow in allows for span in allow.ports if span.protocol == TCP and span.first
+            span.first
+            for allow in allows
+            for span in allow.ports
+            if span.protocol == protocol and (span.first or protocol != TCP)
         )
         return list(dict.fromkeys(ports))[:MOST_NAMED]
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from .conntrack import ASSURED, SEEN_REPLY, address_text, connections
 from .listeners import NETLINK_SOCK_DIAG, TCP_LISTEN, dump_sockets
 from .netlink import DUMP, NETFILTER, NFTABLES, ask, attributes, open_socket, set_named
+from .packets import PROBE_PORT
 from .policy_tables import FIRST_CLIENT_PORT
 from .routed_config import POLICY_TABLE
 
@@ -40,7 +41,7 @@ class Alike(NamedTuple):
 
 
 def tracked() -> dict[Alike, int]:
-    """Without TCP that got no further than its handshake, as the probes of `check`. Raises `OSError`."""
+    """Without the probes of `check`, and other TCP that did not finish its handshake. Raises `OSError`."""
     counts = Counter(
         (
             there.source,
@@ -53,7 +54,8 @@ def tracked() -> dict[Alike, int]:
             there.source_port < FIRST_CLIENT_PORT <= there.target_port,
         )
         for there, back, status, state in connections()
-        if there.protocol != TCP or status & ASSURED
+        if status & ASSURED
+        or (there.protocol != TCP and PROBE_PORT not in (there.source_port, there.identifier))
     )
     return {Alike._make(key): count for key, count in counts.items()}
 

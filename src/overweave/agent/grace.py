@@ -16,7 +16,7 @@ NEVER = float("inf")
 
 def identity(result: Result) -> tuple[str, ...]:
     """The same in each round, for as long as the same containers run."""
-    at = f"{result.address} {result.port}" if result.kind == POLICY else ""
+    at = f"{result.address} {result.port}{result.protocol}" if result.kind == POLICY else ""
     return result.kind, result.source_id, result.target_id, at
 
 

@@ -53,3 +53,12 @@ def dump_sockets(
     # A kernel may lack IPv6, or the module for the protocol.
     with contextlib.suppress(FileNotFoundError):
         yield from ask(sock, SOCK_DIAG_BY_FAMILY, request, DUMP)
+
+
+def list_udp_ports() -> set[int]:
+    """Return the UDP ports that are bound in this namespace. Some kernels lack udp_diag. Raises `OSError`."""
+    ports: set[int] = set()
+    for table in ("udp", "udp6"):
+        with contextlib.suppress(FileNotFoundError), open(f"/proc/thread-self/net/{table}") as file:
+            ports.update(int(line.split()[1][-4:], 16) for line in file.readlines()[1:])
+    return ports

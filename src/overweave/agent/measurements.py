@@ -1,4 +1,4 @@
-"""What a user depends on, each as a measurement: peers, names, egress, published ports, a policy.
+"""What a user depends on, each as a measurement: peers, egress, published ports, a policy.
 
 A measurement is a generator. It yields probes, gets their answers, and returns an `Outcome`. `run` advances
 all of them together, so that a round takes as long as its longest measurement.
@@ -6,31 +6,25 @@ all of them together, so that a round takes as long as its longest measurement.
 
 from __future__ import annotations
 
-import functools
-import ipaddress
-from itertools import takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
-from .dns import RESOLVER
 from .namespaces import HOST
 from .records import (
+    ALLOWED,
     EGRESS_SIZE,
     FORBIDDEN,
     LOCAL_PORT,
-    LOOKUP,
     NO_TARGET,
     REACH,
     REMOTE_PORT,
     SIZE,
     TO_FLEET,
-    TO_TARGET,
     Endpoint,
     Host,
     Published,
     Target,
-    is_ip,
 )
-from .sender import RCODES, REPLY, Answer, Probe, send
+from .sender import REPLY, Answer, Probe, send
 from .syn_probe import CLOSED, OPEN
 
 if TYPE_CHECKING:
@@ -44,8 +38,6 @@ if TYPE_CHECKING:
 DISCARD = 9
 """The port for a container that listens at none. Its kernel answers with a reset."""
 EGRESS_HOSTS = 2
-ASK_THE_NEXT = ("connection refused", "REFUSED", "SERVFAIL")
-"""After these, the C library asks its next name server at once. After silence, it waits for seconds."""
 
 
 class Outcome(NamedTuple):
@@ -100,60 +92,32 @@ def arrives(check: str, namespace: str, address: str, ports: Sequence[int], *, l
     answers = yield large + small
     passed = [probe for probe, answer in zip(large + small, answers) if answer.kind in good]
     if not passed:
-        return Outcome(check, _failure(small[0], answers[len(large)]), small[0])
+        return Outcome(check, describe_failure(small[0], answers[len(large)]), small[0])
     if passed[0] in large:
         return Outcome(check)
     return Outcome(SIZE, _too_large(first), passed[0]._replace(full=True))
 
 
 def kept_out(probe: Probe, denial: Denial, *, resets: bool = True) -> Measurement:
-    """A policy forbids this SYN. If it is watched, its arrival is a hole, even if the answer is dropped. Else
-    an answer is; with ``resets`` also a reset, because no firewall on the path would send one."""
+    """A policy forbids this probe. If it is watched, its arrival is a hole, even if the answer is dropped.
+    Else an answer is; with ``resets`` also a reset, because no firewall on the path would send one."""
     if not denial.numbers:
         return Outcome("")
     (answer,) = yield [probe]
     # It is also noticed where other probes of its batch are watched, as on the host by docker-proxy.
-    if not (answer.arrived if probe.watch else answer.kind == OPEN or (resets and answer.kind == CLOSED)):
+    if not (
+        answer.arrived if probe.watch else answer.kind in (OPEN, REPLY) or (resets and answer.kind == CLOSED)
+    ):
         return Outcome(FORBIDDEN, "", probe)
     first, *more = denial.numbers
     rules = f"rule {first} forbids" if not more else f"rule {first} and {len(more)} more forbid"
     return Outcome(FORBIDDEN, f"a hole: it reaches {_at(probe)}, which {rules}", probe)
 
 
-def resolve(source: Endpoint, resolvers: Sequence[str], target: Endpoint, stale: str = "") -> Measurement:
-    """``stale`` is a wrong address of the target in the source's /etc/hosts, which comes before DNS."""
-    if stale:
-        return Outcome(LOOKUP, f"its /etc/hosts gives {stale} for {target.container}, not {target.address}")
-    if _is_public(resolvers[0]):
-        return Outcome(LOOKUP, f"its resolv.conf names {resolvers[0]}, which knows no containers")
-    private = list(takewhile(lambda resolver: not _is_public(resolver), resolvers))
-    resolver, answer = yield from _look_up(source.namespace, private, target.name)
-    # Containers on many hosts may share a name, and a datagram has room for only 30 addresses.
-    if target.address in answer.addresses or (answer.truncated and answer.addresses):
-        return Outcome(LOOKUP)
-    if answer.addresses and "/" in target.network_id:
-        # A routed network, whose id is its range, leaves out a replica that is unhealthy or stopping. Its
-        # resolver then still has the reverse name of that address, which it would else not know.
-        reverse_name = ipaddress.ip_address(target.address).reverse_pointer
-        if (yield from _look_up(source.namespace, private, reverse_name))[1].error == RCODES[0]:
-            return Outcome(LOOKUP)
-    if answer.addresses:
-        return Outcome(LOOKUP, f"{target.name} resolves to {answer.addresses[0]}, not to {target.address}")
-    why = "" if RESOLVER[0] in resolvers else f": its resolv.conf lacks Docker's resolver {RESOLVER[0]}"
-    return Outcome(LOOKUP, _unresolved(target.name, resolver, answer) + why)
-
-
-def _look_up(
-    namespace: str, resolvers: Sequence[str], name: str
-) -> Generator[Sequence[Probe], Sequence[Answer], tuple[str, Answer]]:
-    for resolver in resolvers:
-        (answer,) = yield [Probe(namespace, resolver, RESOLVER[1], name)]
-        if not answer.kind:
-            # The engine answers, not a kernel, and it may be busy. The C library would wait for 5 s, twice.
-            (answer,) = yield [Probe(namespace, resolver, RESOLVER[1], name)]
-        if answer.error not in ASK_THE_NEXT:
-            break
-    return resolver, answer
+def let_in(probe: Probe) -> Measurement:
+    """A policy allows this datagram or ping. It must be seen to arrive, or be answered."""
+    (answer,) = yield [probe]
+    return Outcome(ALLOWED, "" if answer.kind or answer.arrived else describe_failure(probe, answer), probe)
 
 
 def reach_fleet(namespace: str, hosts: Sequence[Host], denial: Outward | None = None) -> Measurement:
@@ -195,32 +159,10 @@ def _like_its_host(large: Probe, answer: Answer, expected: str) -> Measurement:
     # If a router has reported a smaller MTU meanwhile, the second large probe has that size.
     answer, again, reference = yield [small, large, large._replace(namespace=HOST)]
     if answer.kind != expected:
-        return Outcome(TO_FLEET, f"{_failure(small, answer)}, which its host reaches", small)
+        return Outcome(TO_FLEET, f"{describe_failure(small, answer)}, which its host reaches", small)
     if again.kind != expected and reference.kind == expected:
         return Outcome(EGRESS_SIZE, _too_large(again), large)
     return Outcome(TO_FLEET)
-
-
-def reach_target(
-    namespace: str, resolvers: Sequence[str], target: Target, denial: Outward | None = None
-) -> Measurement:
-    addresses = [target.host]
-    if not is_ip(target.host):
-        resolver, answer = yield from _look_up(namespace, resolvers, target.host)
-        if not (addresses := answer.addresses[:3]):
-            return Outcome(TO_TARGET, _unresolved(target.host, resolver, answer))
-    denials = {
-        Probe(namespace, at, target.port): denial(at, target.port) if denial else None for at in addresses
-    }
-    if not (probes := [probe for probe, its in denials.items() if not its]):
-        probe, its = min((probe, its) for probe, its in denials.items() if its)
-        return (yield from kept_out(probe, its))
-    answers = yield probes
-    if any(answer.kind in (OPEN, REPLY) for answer in answers):
-        return Outcome(TO_TARGET)
-    (of_host,) = yield [probes[0]._replace(namespace=HOST)]
-    host = "which its host reaches" if of_host.kind in (OPEN, REPLY) else "which its host can't reach either"
-    return Outcome(TO_TARGET, f"{_failure(probes[0], answers[0])}, {host}", probes[0])
 
 
 def local_port(
@@ -243,27 +185,22 @@ def local_port(
     if answer.kind == OPEN:
         return Outcome(LOCAL_PORT, f"{_at(probe)} is answered by something other than the container", probe)
     via = "" if (probe.address, probe.port) == (address, port) else f", where docker-proxy sends port {port}"
-    return Outcome(LOCAL_PORT, _failure(probe, answer) + via, probe)
+    return Outcome(LOCAL_PORT, describe_failure(probe, answer) + via, probe)
 
 
 def remote_port(address: str, port: int) -> Measurement:
     """A reset is an answer: the container may not listen at the port that it publishes."""
     probe = Probe(HOST, address, port)
     (answer,) = yield [probe]
-    return Outcome(REMOTE_PORT, "" if answer.kind else _failure(probe, answer), probe)
-
-
-@functools.lru_cache(maxsize=64)
-def _is_public(address: str) -> bool:
-    return ipaddress.ip_address(address).is_global
+    return Outcome(REMOTE_PORT, "" if answer.kind else describe_failure(probe, answer), probe)
 
 
 def _at(probe: Probe) -> str:
     address = f"[{probe.address}]" if ":" in probe.address else probe.address
-    return f"{address}:{probe.port}" if probe.port else address
+    return f"{address}:{probe.port}{'/udp' if probe.by_udp else ''}" if probe.port else address
 
 
-def _failure(probe: Probe, answer: Answer) -> str:
+def describe_failure(probe: Probe, answer: Answer) -> str:
     if answer.error:
         return f"can't send to {_at(probe)} ({answer.error})"
     if answer.kind:
@@ -273,10 +210,3 @@ def _failure(probe: Probe, answer: Answer) -> str:
 
 def _too_large(answer: Answer) -> str:
     return f"packets of {answer.size} bytes are lost, and small ones arrive"
-
-
-def _unresolved(name: str, resolver: str, answer: Answer) -> str:
-    if answer.kind:
-        return f"its resolver {resolver} answers {answer.error} for {name}"
-    why = f" ({answer.error})" if answer.error else ""
-    return f"its resolver {resolver} gives no answer for {name}{why}"

@@ -35,11 +35,14 @@ class Output:
         with self._lock:
             self._publish(self.state)
 
-    def end_round(self, results: Sequence[Result], containers: int, date: float, seconds: float) -> None:
+    def end_round(
+        self, results: Sequence[Result], containers: int, date: float, seconds: float, pool_use: float = 0.0
+    ) -> None:
         with self._lock:
             self._last_round = now = self._clock()
             holding = now - self._last_red < HOLD_SECONDS
-            self._publish(self.state.after(results, containers, date, seconds, holding=holding))
+            state = self.state.after(results, containers, date, seconds, holding=holding)
+            self._publish(state._replace(pool_use=pool_use))
             if self.state.failed:
                 self._last_red = now
 

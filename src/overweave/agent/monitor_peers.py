@@ -3,6 +3,7 @@
 Each host is the only authority for its own containers. A request is the line ``NONCE SECONDS MAC``, which
 asks for a listing of at most this age. The answer is a line with its MAC, then the listing as JSON; null if
 the host's engine does not answer. The MACs prove the fleet's key, and that of an answer also its host.
+A monitor that reads format 2 begins its nonce with "2-", which one of format 1 ignores.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import socket
 import time
 from typing import TYPE_CHECKING
 
-from .records import Host, Listing, encode, parse
+from .records import FIELDS_IN_FORMAT_1, Endpoint, Host, Listing, encode, parse
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping, Sequence
@@ -36,13 +37,15 @@ def answer(key: bytes, host: str, listing: Callable[[int], Listing | None], requ
     seconds = asked.partition(b" ")[2]
     if not (hmac.compare_digest(mac, _mac(key, b"ask", asked)) and seconds.isdigit() and len(seconds) < 5):
         return b""
-    body = encode(listing(int(seconds))).encode()
+    found = listing(int(seconds))
+    fields = None if asked.startswith(b"2-") else FIELDS_IN_FORMAT_1[Endpoint]
+    body = encode(found and ([endpoint[:fields] for endpoint in found.endpoints], found.published)).encode()
     return _mac(key, b"answer", asked, host.encode(), body) + b"\n" + body
 
 
 def fetch(key: bytes, host: Host, port: int, seconds: int, timeout: float = ANSWER_SECONDS) -> Listing | None:
     """None if that host's engine does not answer. Raises `OSError`, and `ValueError` for a wrong answer."""
-    asked = f"{os.urandom(16).hex()} {seconds}".encode()
+    asked = f"2-{os.urandom(16).hex()} {seconds}".encode()
     deadline, data = time.monotonic() + timeout, bytearray()
     with socket.create_connection((host.inner_address, port), CONNECT_SECONDS) as sock:
         sock.sendall(asked + b" " + _mac(key, b"ask", asked) + b"\n")

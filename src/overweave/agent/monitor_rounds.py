@@ -9,7 +9,7 @@ from .grace import GRACE_SECONDS
 from .monitor_output import Output
 from .monitor_peers import Neighbours
 from .monitor_surveys import Surveys
-from .records import AGENT_ERROR, FAILED, NO_ENGINE, SUSPECT, Host, Listing, Result, Settings
+from .records import AGENT_ERROR, FAILED, NO_ENGINE, POOL_FULL, SUSPECT, Host, Listing, Result, Settings
 from .rounds import Rounds
 from .routed_errors import read_errors
 
@@ -51,6 +51,17 @@ class Prober:
         more = (
             *more,
             *(of_agent._replace(source_id=part, problem=why) for part, why in read_errors().items()),
+            *(
+                Result(
+                    POOL_FULL,
+                    network=name,
+                    source_host=self._host,
+                    source_id=name,
+                    problem=f"all {size} addresses are in use",
+                )
+                for name, used, size in survey.host.pools
+                if used >= size
+            ),
         )
         probing = time.monotonic()
         in_turn = self._neighbours.in_turn
@@ -59,7 +70,8 @@ class Prober:
         self._neighbours.advance(survey.listing, others, failing)
         self.suspects = [result for result in results if result.state == SUSPECT]
         now = time.monotonic()
-        self._output.end_round(results, len(survey.containers), time.time(), now - self._started)
+        fullest = max((pool.used / pool.size for pool in survey.host.pools), default=0.0)
+        self._output.end_round(results, len(survey.containers), time.time(), now - self._started, fullest)
         # Failures of a young container don't count yet, so one in a restart loop must not hurry the rounds.
         young = {e.id for listing in (survey.listing, *others.values()) for e in listing.endpoints if e.young}
         if any(young.isdisjoint((result.source_id, result.target_id)) for result in self.suspects):

@@ -37,6 +37,7 @@ METRICS = {
     "probes": "Probes, by what they measure and by their result",
     "probe_failed": f"1 for each of the first {MOST_SERIES} probes that failed",
     "ports_closed": "Published ports that don't answer another host; a firewall may intend it",
+    "addresses_used_ratio": "Share of the addresses in use, in the fullest pool",
     "round_seconds": "How long the last round took",
     "round_timestamp_seconds": "When the last round ended",
 }
@@ -57,17 +58,20 @@ class State(NamedTuple):
     counts: tuple[tuple[str, str, int], ...] = ()
     peers: tuple[tuple[str, float, bool], ...] = ()
     failures: tuple[Result, ...] = ()
+    pool_use: float = 0.0
+    """The share of the fullest address pool that is in use. Format 1 lacks it."""
 
     @classmethod
     def decode(cls, value: Any) -> State:
         """Raises `ValueError`."""
         try:
-            host, why, time, seconds, containers, closed, counts, peers, failures = value
+            host, why, time, seconds, containers, closed, counts, peers, failures, *pool_use = value
             return cls(
                 *(str(host), str(why), float(time), float(seconds), int(containers), int(closed)),
                 tuple((str(kind), str(state), int(count)) for kind, state, count in counts),
                 tuple((str(peer), float(when), bool(ok)) for peer, when, ok in peers),
                 decode(Result, failures),
+                *map(float, pool_use),
             )
         except (TypeError, OverflowError) as e:
             raise ValueError(f"this is no state of a monitor: {e}") from None
@@ -141,6 +145,7 @@ def metrics(state: State) -> str:
         "probes": [((("kind", kind), ("result", result)), count) for kind, result, count in state.counts],
         "probe_failed": [(zip(labels, values), 1) for values in list(named)[:MOST_SERIES]],
         "ports_closed": [((), state.closed)],
+        "addresses_used_ratio": [((), round(state.pool_use, 3))],
         "round_seconds": [((), round(state.seconds, 3))],
         "round_timestamp_seconds": [((), round(state.time, 3))],
     }

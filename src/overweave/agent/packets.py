@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import os
+import socket
 import struct
 
 IPV4_HEADER, IPV6_HEADER, UDP_HEADER = 20, 40, 8
+PROBE_PORT = 20311
+"""The source port of the datagrams of `check`, and the identifier of its pings. They are nobody's flows."""
 
 
 def checksum(data: bytes) -> int:
@@ -20,8 +23,21 @@ def ip_payload(packet: bytes) -> bytes:
     return packet[4 * (packet[0] & 15) :] if packet else b""
 
 
-def echo_request(body: bytes, size: int) -> bytes:
-    """An ICMP echo request of ``size`` bytes with its IP header. Its identifier is the pid, and ``body``
-    begins with the sequence number."""
-    rest = (struct.pack("!H", os.getpid() & 0xFFFF) + body).ljust(size - IPV4_HEADER - 4, b"\0")
+def echo_request(body: bytes, size: int, identifier: int = 0) -> bytes:
+    """An ICMP echo request of ``size`` bytes with its IP header. Its identifier is the pid by default, and
+    ``body`` begins with the sequence number."""
+    rest = (struct.pack("!H", identifier or os.getpid() & 0xFFFF) + body).ljust(size - IPV4_HEADER - 4, b"\0")
     return struct.pack("!BBH", 8, 0, checksum(b"\x08\0\0\0" + rest)) + rest
+
+
+def build_empty_datagram(source: str, target: str, port: int, *, deliverable: bool) -> bytes:
+    """Return a UDP header from `PROBE_PORT`, for IPv4.
+
+    One that is not ``deliverable`` passes packet filters, and reaches no program. It has two bytes more than
+    its header says, and a checksum that counts them. Connection tracking sums up the whole packet, whereas
+    the receiver's UDP cuts it to size first, and then drops it.
+    """
+    head, padding = struct.pack("!HHH", PROBE_PORT, port, UDP_HEADER), b"" if deliverable else b"ow"
+    ends = socket.inet_aton(source) + socket.inet_aton(target)
+    pseudo_header = ends + struct.pack("!HH", socket.IPPROTO_UDP, UDP_HEADER + len(padding))
+    return head + struct.pack("!H", checksum(pseudo_header + head + padding) or 0xFFFF) + padding

@@ -15,6 +15,7 @@ import re
 from ipaddress import collapse_addresses, ip_address, ip_network
 from typing import TYPE_CHECKING, Any
 
+from .packets import PROBE_PORT
 from .policy import ANYBODY, CONTAINERS, EGRESS, HOSTS, ICMP, INGRESS, LAST_PORT, RANGES, Allow, Policy, Ports
 from .routed_config import BRIDGE, POLICY_TABLE
 from .routed_guard import chain
@@ -209,6 +210,10 @@ def _denied() -> tuple[list[str], str]:
     sets, rules = [], ["ct direction reply drop"]
     # The probes of `check` are no news.
     rules.append("tcp window 8192 tcp option maxseg size 1200 drop")
+    rules += [
+        f"udp sport {PROBE_PORT} udp length 8 drop",
+        f"icmp type echo-request icmp id {PROBE_PORT} drop",
+    ]
     limits = f"flags dynamic,timeout; timeout {DROPPED_SECONDS}s; size {MOST_DROPPED};"
     for ip, family in (("ip", "ipv4"), ("ip6", "ipv6")):
         types, key = f"{family}_addr . {family}_addr . inet_proto", f"{ip} saddr . {ip} daddr . meta l4proto"

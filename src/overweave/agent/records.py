@@ -26,12 +26,18 @@ KINDS = PEERS, NAMES, EGRESS, PORTS, POLICY = "peers", "names", "egress", "ports
 """What a user depends on. The name of each check begins with one of these."""
 REACH, SIZE, LOOKUP = "peers.reach", "peers.size", "names.lookup"
 TO_FLEET, TO_TARGET, NO_TARGET = "egress.fleet", "egress.target", "egress.unmeasured"
-EGRESS_SIZE = "egress.size"
+EGRESS_SIZE, OUTSIDE_NAMES = "egress.size", "egress.names"
+OF_SERVICES = SERVICE_NAME, VIRTUAL_ADDRESS, MESH_PORT = "names.service", "peers.service", "ports.mesh"
+NOT_STARTED, POOL_FULL = "containers.start", "addresses.use"
 LOCAL_PORT, REMOTE_PORT = "ports.local", "ports.remote"
 ALLOWED, FORBIDDEN, OTHER_POLICY = "policy.allowed", "policy.forbidden", "policy.differs"
 NO_ENGINE, NO_PEER, AGENT_ERROR = "monitor.engine", "monitor.peer", "monitor.agent"
 STATES = PASSED, SUSPECT, FAILED, ACCEPTED = "passed", "suspect", "failed", "accepted"
 """A suspect has failed, but not for long enough: its container may be starting or stopping."""
+RESERVED_ADDRESSES = 3
+"""Of a subnet: its own address, its gateway and its broadcast."""
+UNKNOWN_PORTS = 0
+"""In place of a list of ports: any may be in use."""
 MOST_RECORDS, MOST_CHARACTERS, MOST_ITEMS = 100_000, 1000, 1000
 """Limits of what is decoded: records in a list, characters of a text, and items in a field."""
 
@@ -42,7 +48,8 @@ class Endpoint(NamedTuple):
     ``id`` changes when the container restarts. ``name`` is what other containers resolve, "" for nothing.
     ``ports`` are TCP ports at which it accepts connections. ``young``: it or its policy is new, and the other
     hosts may not know that yet. On a network with a policy, ``policy`` is the digest of its host's rules, and
-    ``terms`` are those of its terms that these rules have.
+    ``terms`` are those of its terms that these rules have, and ``udp_ports`` those that it has bound.
+    ``aliases`` are the short names that applications ask for. ``service`` is the swarm service of a task.
     """
 
     id: str = ""
@@ -58,6 +65,9 @@ class Endpoint(NamedTuple):
     address6: str = ""
     policy: str = ""
     terms: tuple[str, ...] = ()
+    aliases: tuple[str, ...] = ()
+    service: str = ""
+    udp_ports: tuple[int, ...] = (UNKNOWN_PORTS,)
 
 
 class Published(NamedTuple):
@@ -79,6 +89,7 @@ class Result(NamedTuple):
 
     ``target`` is a container, or what the inventory lists. ``problem`` is "" if it passed. ``address`` and
     ``port`` are where its SYN went, if that failed or was for a host, a published port or a policy.
+    ``protocol`` is "" for a SYN.
     """
 
     check: str = ""
@@ -93,6 +104,7 @@ class Result(NamedTuple):
     problem: str = ""
     address: str = ""
     port: int = 0
+    protocol: str = ""
 
     @property
     def kind(self) -> str:
@@ -202,6 +214,8 @@ class Settings(NamedTuple):
         return self.hosts[at + 1 :] + self.hosts[:at]
 
 
+FIELDS_IN_FORMAT_1: dict[type, int] = {Endpoint: 13, Result: 12}
+"""Monitors of that format write so many fields, and accept no more."""
 R = TypeVar("R", Endpoint, Published, Result, Hop, Accept, Host, Target)
 
 
@@ -225,8 +239,14 @@ def decode(kind: type[R], rows: Any) -> tuple[R, ...]:
     fields = kind._field_defaults.items()
     return tuple(
         kind._make(_field(name, default, value) for (name, default), value in zip(fields, row))
-        for row in (_array(row, len(fields)) for row in rows)
+        for row in (_array(_add_new_fields(kind, row), len(fields)) for row in rows)
     )
+
+
+def _add_new_fields(kind: type[R], row: Any) -> Any:
+    if isinstance(row, list) and len(row) == FIELDS_IN_FORMAT_1.get(kind):
+        return row + [list(one) if isinstance(one, tuple) else one for one in kind()[len(row) :]]
+    return row
 
 
 def _array(value: Any, length: int) -> list[Any]:
@@ -237,7 +257,7 @@ def _array(value: Any, length: int) -> list[Any]:
 
 def _field(name: str, default: object, value: Any) -> object:
     if isinstance(default, tuple) and isinstance(value, list) and len(value) <= MOST_ITEMS:
-        return tuple(_field(name, 0 if name == "ports" else "", item) for item in value)
+        return tuple(_field(name, 0 if name.endswith("ports") else "", item) for item in value)
     if type(value) is type(default):
         if isinstance(value, int) and 0 <= value <= 0xFFFF:
             return value

@@ -15,11 +15,10 @@ from .measurements import (
     local_port,
     reach,
     reach_fleet,
-    reach_target,
     remote_port,
-    resolve,
     run,
 )
+from .name_measurements import reach_target, resolve, resolve_outside
 from .namespaces import HOST
 from .pairing import name_pairs, peer_pairs
 from .planned import Planned, aimed, subject_of
@@ -29,6 +28,8 @@ from .records import (
     KINDS,
     NAMES,
     NO_TARGET,
+    NOT_STARTED,
+    OUTSIDE_NAMES,
     PEERS,
     POLICY,
     PORTS,
@@ -39,7 +40,9 @@ from .records import (
     Settings,
     is_ip,
 )
+from .resolv_conf import HOST_FILES, host_name_servers, is_public
 from .sender import Probe
+from .service_rounds import plan_mesh_calls, plan_service_calls
 from .survey import Container, Survey
 from .trial_rounds import TrialRounds, through_proxy
 
@@ -85,7 +88,11 @@ class Rounds:
         started = time.monotonic()
         planned = [one for one in self._plan(survey, others, briefly) if one.subject.kind in self._kinds]
         differing = self._trials.other_policies(survey.listing, others, started)
-        results = [(result, False) for result in (*more, *differing)]
+        unstarted = (
+            Result(NOT_STARTED, source_host=self._settings.host, source=name, source_id=name, problem=why)
+            for name, why in survey.host.unstarted
+        )
+        results = [(result, False) for result in (*more, *differing, *unstarted)]
         for (subject, _, young), outcome in zip(planned, run([one.measurement for one in planned])):
             # The inventory's targets measure egress, too.
             if not outcome.check or (outcome.check == NO_TARGET and self._settings.targets):
@@ -99,23 +106,32 @@ class Rounds:
 
     def _plan(self, survey: Survey, others: Mapping[str, Listing], briefly: str) -> Iterator[Planned]:
         own, expected = survey.listing, survey.expected
-        resolvers = {e.id: one.resolvers for one in survey.containers for e in one.endpoints}
+        containers = {e.id: one for one in survey.containers for e in one.endpoints}
         endpoints = {e.id: e for one in (*others.values(), own) for e in one.endpoints}
         stale = dict(stale_entries(survey, endpoints.values()))
         chosen = {PEERS: peer_pairs(own, others, briefly), NAMES: [*stale, *name_pairs(own, others.values())]}
         for kind, pairs in chosen.items():
             for source, to in self._with_failing(kind, pairs, endpoints):
                 if kind == NAMES:
-                    measurement = resolve(source, resolvers[source.id], to, stale.get((source, to), ""))
+                    asker = containers[source.id]
+                    measurement = resolve(
+                        source, asker.resolvers, to, stale.get((source, to), ""), asker.options
+                    )
                 elif allowed := _as_allowed(expected, source, to):
                     measurement = reach(source, allowed)
                 else:
                     continue
                 subject = aimed(subject_of(kind, source), to)._replace(network=source.network)
                 yield Planned(subject, measurement, source.young or to.young)
+        yield from plan_service_calls(own.endpoints, endpoints.values())
+        yield from plan_mesh_calls(
+            self._settings.host, self._settings.own.address or LOOPBACK[ANY], survey.host.mesh
+        )
+        listed = host_name_servers(HOST_FILES[:1]) if NAMES in self._kinds else []
+        name_servers = [server for server in listed if not is_public(server)]
         self._proxies.next_round(own.published)
         for container in survey.containers:
-            yield from self._egress(container, expected) if container.egress else ()
+            yield from self._egress(container, expected, name_servers) if container.egress else ()
             yield from self._local_ports(container, own, expected)
         yield from self._remote_ports(others, expected)
         if expected and POLICY in self._kinds:
@@ -127,7 +143,9 @@ class Rounds:
         failing = [(source, to) for source, to in ends if source and to and (kind == PEERS or to.name)]
         return [(source, to) for source, to in dict.fromkeys(pairs + failing) if source.id != to.id]
 
-    def _egress(self, container: Container, expected: Expectations | None) -> Iterator[Planned]:
+    def _egress(
+        self, container: Container, expected: Expectations | None, name_servers: list[str]
+    ) -> Iterator[Planned]:
         own = container.endpoints[0]
         subject, denial, resolves = subject_of(EGRESS, own), None, True
         if expected and (client := with_policy(container.endpoints, container.outward)):
@@ -138,6 +156,11 @@ class Rounds:
             if denial and (denied := denial(host.address, host.port)):
                 closed = kept_out(Probe(own.namespace, host.address, host.port), denied)
                 yield Planned(subject._replace(target_host=host.name, target_id=host.name), closed, own.young)
+        if resolves and name_servers and container.options.stays_private:
+            lookup = resolve_outside(own.namespace, container.resolvers, container.options, name_servers)
+            yield Planned(
+                subject._replace(target="outside names", target_id=OUTSIDE_NAMES), lookup, own.young
+            )
         for target in self._settings.targets:
             if resolves or is_ip(target.host):
                 named = subject._replace(target=str(target), target_id=str(target))

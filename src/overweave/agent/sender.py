@@ -1,4 +1,4 @@
-"""Sends probes from many network namespaces at once: SYNs, pings and DNS queries.
+"""Sends probes from many network namespaces at once: SYNs, pings, datagrams and DNS queries.
 
 Kernels answer SYNs and pings, and the sender's kernel resets a connection when the answer comes. So no
 application accepts one, and no image needs a tool.
@@ -15,12 +15,12 @@ from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
-from .capture import ICMP, TCP, load_payload, mask, number_at, one_of, raw_socket
-from .dns import HEADER, RECURSE, addresses_in, query
+from .capture import ICMP, TCP, UDP, load_payload, mask, number_at, one_of, raw_socket
+from .dns import HEADER, RECURSE, TYPE_A, TYPE_PTR, addresses_in, query
 from .loop import Loop
-from .namespaces import inside
+from .namespaces import HOST, inside
 from .netlink import open_socket
-from .packets import IPV4_HEADER, IPV6_HEADER, echo_request, ip_payload
+from .packets import IPV4_HEADER, IPV6_HEADER, PROBE_PORT, build_empty_datagram, echo_request, ip_payload
 from .ping import ECHO_REPLY, SMALL
 from .routing import route, route_connection
 from .sockets import family_of, never_fragment, payloads, received
@@ -34,7 +34,7 @@ WAITS = (0.2, 0.3, 0.5)
 """After each try of a probe, as shares of the time that it waits."""
 SECONDS = 1.5
 REPLY = "reply"
-TRUNCATED = 2
+TRUNCATED, PORT_UNREACHABLE = 2, 0x0303
 RCODES = {0: "no address", 2: "SERVFAIL", 3: "NXDOMAIN", 5: "REFUSED"}
 MOST_NAMESPACES, MOST_IN_ONE = 100, 100
 """Of one batch. A process may have only 1024 files, and a longer burst overflows the resolver's socket."""
@@ -46,7 +46,8 @@ class Probe(NamedTuple):
     """A SYN to ``port``; a ping without one; a DNS query if it has a ``name``.
 
     ``full``: as large as the route allows, and never fragmented. ``watch`` are namespaces in which its
-    arrival is noticed. ``sequence`` is that of the SYN, 0 for any.
+    arrival is noticed. ``sequence`` is that of the SYN, 0 for any. ``by_tcp`` is for a query.
+    ``by_udp``: an empty datagram in place of the SYN, over IPv4. If that is watched, no program gets it.
     """
 
     namespace: str
@@ -56,6 +57,8 @@ class Probe(NamedTuple):
     full: bool = False
     watch: tuple[str, ...] = ()
     sequence: int = 0
+    by_tcp: bool = False
+    by_udp: bool = False
 
 
 class Answer:
@@ -131,7 +134,8 @@ class _Batch:
         for path, probes in by_namespace.items():
             try:
                 with inside(path):
-                    self._open_syns({n: p for n, p in probes.items() if p.port and not p.name})
+                    self._open_syns({n: p for n, p in probes.items() if p.port and not (p.name or p.by_udp)})
+                    self._open_datagrams({n: p for n, p in probes.items() if p.by_udp})
                     self._open_pings({n: p for n, p in probes.items() if not p.port})
                     self._open_queries({n: p for n, p in probes.items() if p.name})
             except OSError as e:
@@ -140,6 +144,9 @@ class _Batch:
         for path, family in {(path, family_of(p.address)) for p in self._answers for path in p.watch}:
             with contextlib.suppress(OSError), inside(path):
                 self._watchers.append((path, self._keep(watcher(family, self._run))))
+        for path in {path for probe in self._answers if probe.by_udp for path in probe.watch}:
+            with contextlib.suppress(OSError), inside(path):
+                self._watch_datagrams(path)
         self._send([share * seconds for share in WAITS])
         self._loop.run()
         for path, sock in self._watchers:
@@ -157,7 +164,8 @@ class _Batch:
             try:
                 transmit()
             except OSError as e:
-                self._answers[probe].error = _why(e)
+                if probe in self._unanswered:
+                    self._answers[probe].error = _why(e)
         self._loop.after(waits[0], partial(self._send, waits[1:]) if waits[1:] else self._loop.stop)
         if not self._unanswered:
             self._loop.stop()
@@ -182,7 +190,7 @@ class _Batch:
                 answer = self._answers[probe]
                 try:
                     answer.source, mtu = route(probe.address)
-                    if probe.port and ":" not in probe.address:
+                    if probe.port and not probe.by_udp and ":" not in probe.address:
                         route_connection(routing, probe.address, probe.port)
                 except OSError as e:
                     self._fail(probe, _why(e))
@@ -220,13 +228,45 @@ class _Batch:
                 ends = sender, number_at(header, 0, 2), number_at(header, 2, 2)
                 self._answer(by_ends.get(ends), OPEN if flags & SYN else CLOSED)
 
+    def _open_datagrams(self, probes: dict[int, Probe]) -> None:
+        if not probes:
+            return
+        # An ICMP error quotes the datagram from its byte 8 on, beginning with the IP header.
+        tests = load_payload(0, 2) + one_of(PORT_UNREACHABLE) + load_payload(28, 2) + one_of(PROBE_PORT)
+        errors = self._keep(raw_socket(socket.AF_INET, ICMP, tests, early=True))
+        raw = self._keep(raw_socket(socket.AF_INET, UDP, one_of(), early=True))
+        for _, probe, answer in self._routed(probes):
+            packet = build_empty_datagram(
+                answer.source, probe.address, probe.port, deliverable=not probe.watch
+            )
+            self._unanswered[probe] = partial(raw.sendto, packet, (probe.address, 0))
+        by_target = {(probe.address, probe.port): probe for probe in probes.values()}
+
+        def read() -> None:
+            for packet, (sender, _) in received(errors):
+                self._answer(by_target.get((sender, number_at(ip_payload(packet), 30, 2))), CLOSED)
+
+        self._loop.on_readable(errors, read)
+
+    def _watch_datagrams(self, path: str) -> None:
+        raw = self._keep(raw_socket(socket.AF_INET, UDP, load_payload(0, 2) + one_of(PROBE_PORT)))
+        expected = {(a.source, p.port): p for p, a in self._answers.items() if p.by_udp and path in p.watch}
+
+        def read() -> None:
+            for packet, (sender, _) in received(raw):
+                port = number_at(ip_payload(packet), 2, 2)
+                if answer := self._answer(expected.get((sender, port)), OPEN):
+                    answer.arrived[path] = port
+
+        self._loop.on_readable(raw, read)
+
     def _open_pings(self, probes: dict[int, Probe]) -> None:
         if not probes:
             return
         tests = load_payload(0, 1) + one_of(ECHO_REPLY) + load_payload(8) + one_of(self._run)
         raw = self._keep(raw_socket(socket.AF_INET, ICMP, tests, early=True))
         for number, probe, _ in self._routed(probes):
-            packet = echo_request(struct.pack("!HI", number, self._run), SMALL)
+            packet = echo_request(struct.pack("!HI", number, self._run), SMALL, PROBE_PORT)
             self._unanswered[probe] = partial(raw.sendto, packet, (probe.address, 0))
 
         def read() -> None:
@@ -236,16 +276,24 @@ class _Batch:
         self._loop.on_readable(raw, read)
 
     def _open_queries(self, probes: dict[int, Probe]) -> None:
-        for server in {(probe.address, probe.port) for probe in probes.values()}:
-            asked = {n: probe for n, probe in probes.items() if (probe.address, probe.port) == server}
-            sock = self._keep(socket.socket(family_of(server[0]), socket.SOCK_DGRAM))
-            if code := sock.connect_ex(server):
+        for address, port, by_tcp in {(p.address, p.port, p.by_tcp) for p in probes.values()}:
+            asked = {
+                n: p for n, p in probes.items() if (p.address, p.port, p.by_tcp) == (address, port, by_tcp)
+            }
+            sock = self._keep(
+                socket.socket(family_of(address), socket.SOCK_STREAM if by_tcp else socket.SOCK_DGRAM)
+            )
+            if (code := sock.connect_ex((address, port))) not in (0, errno.EINPROGRESS):
                 for probe in asked.values():
                     self._fail(probe, os.strerror(code).lower())
                 continue
-            self._loop.on_readable(sock, partial(self._read_queries, sock, asked))
+            read = partial(self._read_stream, bytearray()) if by_tcp else self._read_queries
+            self._loop.on_readable(sock, partial(read, sock, asked))
             for number, probe in asked.items():
-                self._unanswered[probe] = partial(self._ask, sock, asked, query(number, probe.name, RECURSE))
+                kind = TYPE_PTR if probe.name.endswith(".in-addr.arpa") else TYPE_A
+                packet = query(number, probe.name, RECURSE, kind)
+                framed = struct.pack("!H", len(packet)) + packet if by_tcp else packet
+                self._unanswered[probe] = partial(self._ask, sock, asked, framed)
 
     def _ask(self, sock: socket.socket, asked: dict[int, Probe], packet: bytes) -> None:
         try:
@@ -256,12 +304,30 @@ class _Batch:
 
     def _refused(self, asked: dict[int, Probe]) -> None:
         for probe in self._unanswered.keys() & asked.values():
+            # Only a container's resolver may be just starting, and only a datagram can be sent again.
+            if probe.namespace == HOST or probe.by_tcp:
+                self._answer(probe, "")
             self._answers[probe].error = "connection refused"
 
     def _read_queries(self, sock: socket.socket, asked: dict[int, Probe]) -> None:
         if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == errno.ECONNREFUSED:
             self._refused(asked)
         for reply, _ in received(sock):
-            if len(reply) >= HEADER and (answer := self._answer(asked.get(number_at(reply, 0, 2)), REPLY)):
-                answer.addresses, answer.truncated = addresses_in(reply), bool(reply[2] & TRUNCATED)
-                answer.error = "" if answer.addresses else RCODES.get(reply[3] & 15, "an error")
+            self._take_reply(reply, asked)
+
+    def _read_stream(self, unread: bytearray, sock: socket.socket, asked: dict[int, Probe]) -> None:
+        chunk = b""
+        with contextlib.suppress(OSError):
+            chunk = sock.recv(1 << 16)
+        if not chunk:
+            self._loop.on_readable(sock, None)
+            self._refused(asked)
+        unread += chunk
+        while len(unread) >= (end := 2 + int.from_bytes(unread[:2], "big")):
+            self._take_reply(bytes(unread[2:end]), asked)
+            del unread[:end]
+
+    def _take_reply(self, reply: bytes, asked: dict[int, Probe]) -> None:
+        if len(reply) >= HEADER and (answer := self._answer(asked.get(number_at(reply, 0, 2)), REPLY)):
+            answer.addresses, answer.truncated = addresses_in(reply), bool(reply[2] & TRUNCATED)
+            answer.error = "" if answer.addresses else RCODES.get(reply[3] & 15, "an error")

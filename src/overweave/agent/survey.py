@@ -13,18 +13,30 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from .dns import RESOLVER
 from .engine import Engine, EngineError
 from .expectations import Deployed, Expectations
-from .listeners import ANY, listeners
+from .host_survey import HostSurvey, HostSurveyor
+from .listeners import ANY, list_udp_ports, listeners
 from .namespaces import inside
-from .policy import terms_of
-from .records import PROBE_LABEL, ROUTED_LABEL, SWARM_TASK_LABEL, Endpoint, Listing, Published, is_ip
-from .resolv_conf import name_servers
+from .policy import OWN_LABELS, terms_of
+from .records import (
+    PROBE_LABEL,
+    ROUTED_LABEL,
+    SWARM_TASK_LABEL,
+    UNKNOWN_PORTS,
+    Endpoint,
+    Listing,
+    Published,
+    is_ip,
+)
+from .resolv_conf import ResolverOptions, list_default_upstream, name_servers, parse_options
 from .routing import route
 from .sender import Probe, send
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-ENGINE_SECONDS = 4
+ENGINE_SECONDS, HOST_SECONDS = 4, 8
+SERVICE_LABEL = "com.docker.swarm.service.name"
+MAX_ALIASES, MAX_UDP_PORTS = 5, 50
 YOUNG_SECONDS = 15
 MOST_PORTS = 3
 """So many of a container's listening ports are probed."""
@@ -48,15 +60,16 @@ class Container(NamedTuple):
     pinned: tuple[tuple[str, str], ...] = ()
     outward: str = ""
     upstream: tuple[str, ...] = ()
+    options: ResolverOptions = ResolverOptions()
 
 
 class Survey(NamedTuple):
-    """``skipped`` are containers that are not probed, each with the reason. ``on_mesh`` counts those that
-    publish ports through a swarm's routing mesh. ``expected`` is None on a host without a policy."""
+    """``skipped`` are containers that are not probed, each with the reason. ``expected`` is None on a host
+    without a policy."""
 
     containers: tuple[Container, ...] = ()
     skipped: tuple[tuple[str, str], ...] = ()
-    on_mesh: int = 0
+    host: HostSurvey = HostSurvey()
     expected: Expectations | None = None
 
     @property
@@ -74,7 +87,7 @@ class _Network(NamedTuple):
     spans: bool
     routed_by_host: bool
     bypasses_host: bool
-    ingress: bool
+    described: Any
     is_routed: bool
 
 
@@ -90,7 +103,6 @@ class _Inspected(NamedTuple):
     exposed: frozenset[int]
     is_task: bool
     own_kernel: bool
-    on_mesh: bool
     terms: frozenset[str]
 
 
@@ -102,7 +114,7 @@ class Surveyor:
         self._host, self._label, self._engine = host, label, Engine(seconds)
         self._inspected: dict[tuple[str, ...], _Inspected | None] = {}
         self._networks: dict[str, _Network] = {}
-        self._deployed = Deployed()
+        self._deployed, self._of_host = Deployed(), HostSurveyor(min(seconds, HOST_SECONDS))
 
     def survey(self) -> Survey:
         """Raises `EngineError`."""
@@ -138,8 +150,19 @@ class Surveyor:
         unnamed = _inactive_tasks(running)
         expected = self._deployed.read()
         is_new = time.monotonic() - self._deployed.changed < YOUNG_SECONDS
-        containers = tuple(_current(one, unnamed, expected, new_policy=is_new) for one in running)
-        return Survey(containers, tuple(skipped), sum(one.on_mesh for one in running), expected)
+        upstream = list_default_upstream()
+        containers = tuple(_current(one, unnamed, expected, upstream, new_policy=is_new) for one in running)
+        host = HostSurvey() if self._label else self._survey_host([entry for entry, one in inspected if one])
+        return Survey(containers, (*skipped, *host.skipped), host, expected)
+
+    def _survey_host(self, entries: list[Any]) -> HostSurvey:
+        used = {
+            one["NetworkID"] for entry in entries for one in entry["NetworkSettings"]["Networks"].values()
+        }
+        networks = {key: one.described for key, one in self._networks.items() if one.spans and key in used}
+        return self._of_host.survey(
+            networks, {name.lstrip("/") for e in entries for name in (e["Id"], *e["Names"])}
+        )
 
     def _network(self, network_id: str) -> _Network:
         if network_id not in self._networks:
@@ -151,7 +174,7 @@ class Surveyor:
                 spans=bool(routed) or (driver == "overlay" and not raw.get("Ingress")),
                 routed_by_host=driver in ("overlay", "bridge") and is_open,
                 bypasses_host=driver in ("macvlan", "ipvlan") and is_open,
-                ingress=bool(raw.get("Ingress")),
+                described={key: raw.get(key) for key in ("Name", "IPAM")},
                 is_routed=bool(routed),
             )
         return self._networks[network_id]
@@ -168,6 +191,8 @@ class Surveyor:
         networks = {network: self._network(e["NetworkID"]) for network, e in joined.items()}
         sysctls = (raw["HostConfig"].get("Sysctls") or {}).items()
         has_ipv6 = not any(key.endswith("disable_ipv6") and value != "0" for key, value in sysctls)
+        labels = raw["Config"]["Labels"] or {}
+        service = labels.get(SERVICE_LABEL, "")[:63] if SWARM_TASK_LABEL in labels else ""
         endpoints = tuple(
             Endpoint(
                 e["EndpointID"][:12],
@@ -179,6 +204,8 @@ class Surveyor:
                 e["IPAddress"],
                 dns_name(name, container_id, network, knows_all_names="DNSNames" in e),
                 address6=e["GlobalIPv6Address"] if networks[network].is_routed and has_ipv6 else "",
+                aliases=_list_short_names(raw, e, service),
+                service=service,
             )
             for network, e in joined.items()
             if networks[network].spans and e["IPAddress"]
@@ -189,7 +216,7 @@ class Surveyor:
         egress = any(n.routed_by_host for n in kinds) and not any(n.bypasses_host for n in kinds)
         ports = {int(key[:-4]): bindings or () for key, bindings in exposed if key.endswith("/tcp")}
         extra = (re.split("[:=]", entry)[0] for entry in raw["HostConfig"].get("ExtraHosts") or ())
-        is_routed, labels = any(n.is_routed for n in kinds), raw["Config"]["Labels"] or {}
+        is_routed = any(n.is_routed for n in kinds)
         outward = _outward(endpoints[0]) if is_routed or any(ports.values()) else ""
         published = tuple(_published(endpoints[0], ports, outward))
         upstream = tuple(filter(is_ip, raw["HostConfig"].get("Dns") or ()))
@@ -204,7 +231,6 @@ class Surveyor:
             frozenset(ports),
             SWARM_TASK_LABEL in labels,
             bool(OWN_KERNEL.search(raw["HostConfig"].get("Runtime") or "")),
-            any(n.ingress for n in kinds),
             terms_of(name, labels) if is_routed else frozenset(),
         )
 
@@ -217,7 +243,22 @@ def dns_name(name: str, container_id: str, network: str, *, knows_all_names: boo
     if not knows_all_names and GENERATED_NAME.fullmatch(name):
         name = container_id[:12]
     choices = (f"{name}.{network}", name)
-    return next((n for n in choices if len(n) < 254 and re.fullmatch(r"([\w-]{1,63}\.)+", f"{n}.")), "")
+    return next((n for n in choices if _is_dns_name(n)), "")
+
+
+def _is_dns_name(name: str) -> bool:
+    return len(name) < 254 and bool(re.fullmatch(r"([\w-]{1,63}\.)+", f"{name}.", re.ASCII))
+
+
+def _list_short_names(container: Any, endpoint: Any, service: str) -> tuple[str, ...]:
+    """List the names that a user has chosen. Before Docker 25, aliases include the id and the host name."""
+    name, config = container["Name"].lstrip("/"), container["Config"]
+    if not set(OWN_LABELS).isdisjoint(config["Labels"] or ()):
+        return ()
+    own = service or ("" if "DNSNames" not in endpoint and GENERATED_NAME.fullmatch(name) else name)
+    added = (container["Id"][:12], "localhost", "" if "DNSNames" in endpoint else config["Hostname"])
+    aliases = (alias for alias in endpoint.get("Aliases") or () if alias not in added)
+    return tuple(filter(_is_dns_name, dict.fromkeys((own, *aliases))))[:MAX_ALIASES]
 
 
 def _outward(own: Endpoint) -> str:
@@ -249,11 +290,20 @@ def _inactive_tasks(running: Iterable[_Inspected]) -> set[str]:
 
 
 def _current(
-    one: _Inspected, unnamed: set[str], expected: Expectations | None, *, new_policy: bool
+    one: _Inspected,
+    unnamed: set[str],
+    expected: Expectations | None,
+    upstream: list[str],
+    *,
+    new_policy: bool,
 ) -> Container:
     listening: list[tuple[str, int]] = []
+    udp_ports: tuple[int, ...] = (UNKNOWN_PORTS,)
     with contextlib.suppress(OSError), inside(one.container.endpoints[0].namespace):
         listening = listeners()
+        if expected and len(bound := list_udp_ports()) <= MAX_UDP_PORTS:
+            udp_ports = tuple(sorted(bound))
+    resolv_conf = _read(one.resolv_conf, f"nameserver {RESOLVER[0]}")
     young = new_policy or abs(time.time() - one.started) < YOUNG_SECONDS
 
     def current(endpoint: Endpoint) -> Endpoint:
@@ -262,12 +312,13 @@ def _current(
         name = "" if endpoint.id in unnamed else endpoint.name
         if expected and endpoint.network == expected.policy.config.network:
             endpoint = endpoint._replace(policy=expected.digest, terms=expected.terms(one.terms))
-        return endpoint._replace(name=name, ports=first, young=young)
+        return endpoint._replace(name=name, ports=first, young=young, udp_ports=udp_ports)
 
     return one.container._replace(
         endpoints=tuple(map(current, one.container.endpoints)),
         published=tuple(port._replace(young=young) for port in one.container.published),
-        resolvers=name_servers(_read(one.resolv_conf, f"nameserver {RESOLVER[0]}")),
+        resolvers=name_servers(resolv_conf),
+        options=parse_options(resolv_conf, one.container.upstream or upstream),
         pinned=tuple(entry for entry in host_entries(_read(one.hosts_file)) if entry[0] not in one.declared),
     )
 

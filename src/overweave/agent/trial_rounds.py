@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING
 
 from .expectations import Expectations
 from .grace import identity
-from .measurements import arrives, kept_out
+from .measurements import arrives, kept_out, let_in
 from .planned import Planned, aimed, subject_of
+from .policy import TCP, UDP
 from .records import ALLOWED, FORBIDDEN, OTHER_POLICY, POLICY, Endpoint, Listing, Published, Result
 from .sender import Probe
-from .trials import Trial, between, trials
+from .trials import Trial, between, choose_other_protocols, trials
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -45,7 +46,11 @@ class TrialRounds:
         known[host.id] = host
         left = (key[1:3] for key in failing if key[0] == POLICY and key not in planned)
         pairs = dict.fromkeys((known[a], known[b]) for a, b in left if a in known and b in known)
-        again = (trial for pair in list(pairs)[:MOST_REPEATED] for trial in between(expected, *pair))
+        again = (
+            trial
+            for pair in list(pairs)[:MOST_REPEATED]
+            for trial in (*between(expected, *pair), *choose_other_protocols(expected, *pair))
+        )
         repeated = (one for trial in again for one in _of_trial(trial))
         planned.update((identity(one.subject), one) for one in repeated if identity(one.subject) in failing)
         return planned.values()
@@ -64,9 +69,17 @@ class TrialRounds:
 
 
 def _of_trial(trial: Trial) -> Iterator[Planned]:
-    client, server, ports, denial = trial
+    client, server, ports, denial, protocol = trial
     subject = aimed(subject_of(FORBIDDEN if denial else ALLOWED, client), server)
     is_local = client.host == server.host
+    if protocol != TCP:
+        watched = (server.namespace,) if is_local and protocol == UDP else ()
+        probe = Probe(client.namespace, server.address, ports[0], watch=watched, by_udp=protocol == UDP)
+        at = subject._replace(
+            network=client.network, address=probe.address, port=probe.port, protocol=protocol
+        )
+        yield Planned(at, kept_out(probe, denial) if denial else let_in(probe), client.young or server.young)
+        return
     for address in (server.address, *([server.address6] if client.address6 and server.address6 else [])):
         if denial:
             watch = (server.namespace,) if is_local else ()

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from .measurements import DISCARD
 from .pairing import pair_budget, pair_up
-from .policy import EGRESS, INGRESS, LAST_PORT, Denial
-from .records import Endpoint
+from .policy import EGRESS, ICMP, INGRESS, LAST_PORT, TCP, UDP, Denial
+from .records import UNKNOWN_PORTS, Endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -25,12 +25,13 @@ OF_CHECK, OF_MONITOR = (1000, 256), (50, 25)
 
 
 class Trial(NamedTuple):
-    """With a ``denial``, no SYN to its one port may arrive. Without, one of the ``ports`` must answer."""
+    """With a ``denial``, no probe to its one port may arrive. Without, one of the ``ports`` must answer."""
 
     client: Endpoint
     server: Endpoint
     ports: tuple[int, ...]
     denial: Denial | None = None
+    protocol: str = TCP
 
     @property
     def direction(self) -> str:
@@ -55,6 +56,24 @@ def between(expected: Expectations, client: Endpoint, server: Endpoint) -> Itera
         # A container may have a firewall that admits only its own ports.
         if denial or port in offered or not server.ports:
             yield Trial(client, server, (port,), denial)
+
+
+def choose_other_protocols(expected: Expectations, client: Endpoint, server: Endpoint) -> Iterator[Trial]:
+    """Yield the trials of UDP and ICMP: what the rules name, and one more of each that they forbid."""
+    for protocol in (UDP, ICMP) if server.container else ():
+        named = expected.named(INGRESS, server.terms, client.terms, protocol)
+        # A container may have a firewall that admits only its own ports.
+        offered = [port or DISCARD for port in named]
+        asked = [port or DISCARD for port in expected.named(EGRESS, client.terms, server.terms, protocol)]
+        for port in dict.fromkeys((*offered, *asked, DISCARD)):
+            denial = expected.denial(client, server, port, protocol)
+            is_bound = protocol == UDP and not {port, UNKNOWN_PORTS}.isdisjoint(server.udp_ports)
+            # From another host, only the kernel's refusal shows that a datagram has arrived. A program would
+            # get that one, also a young container's that has bound the port since it was listed.
+            if (is_bound or (server.young and protocol == UDP)) and client.host != server.host:
+                continue
+            if denial or port in offered or (port in asked and (is_bound or not server.ports)):
+                yield Trial(client, server, (port if protocol == UDP else 0,), denial, protocol)
 
 
 def trials(
@@ -85,7 +104,7 @@ def trials(
                 servers = [*servers[1:], servers[0]]
             if clients[0] is not servers[0]:
                 first = list(between(expected, clients[0], servers[0]))
-                yield from first
+                yield from (*first, *choose_other_protocols(expected, clients[0], servers[0]))
                 for trial in {one.direction: one for one in first}.values():
                     members += _uncovered(trial, clients, servers, covered)
     members.sort(key=lambda trial: trial.server.host != host.host)

@@ -11,7 +11,7 @@ from rich.text import Text
 from overweave.backends.swarm.managers import promoted
 from overweave.cli.report import data, text
 from overweave.core.errors import UsageError
-from overweave.core.model import ETCD, Fleet, Host
+from overweave.core.model import Fleet, Host
 from overweave.core.wording import comma_list
 from overweave.hosts import membership
 from overweave.hosts.membership import Change
@@ -196,9 +196,9 @@ def replace_host(c: FleetContext, host: str, options: Options = ADDING, address:
 
 
 def _recommend_rotation(run: Run, machine: str) -> None:
-    # The runbook does not support etcd, whose only secrets are certificates.
-    task = "rotate-certificates" if run.session.fleet.backend == ETCD else "runbook.rotate-secrets"
-    run.progress("", f"the disk of {machine} still has the fleet's secrets: replace them with `fab {task}`")
+    run.progress(
+        "", f"the disk of {machine} has the fleet's secrets: `fab runbook.rotate-secrets` replaces them"
+    )
 
 
 def _without(wanted: Fleet, host: Host) -> Fleet:

@@ -34,11 +34,12 @@ if TYPE_CHECKING:
     from .migrate import leave_store, migrate
     from .networks import apply_networks, networks
     from .overlay import change_network, deploy_overlay, preflight, validate_overlay
+    from .runner import find_backend
     from .services import prove_services
     from .session import Progress, confirm, session
     from .status import audit, status, wait_for_engines
     from .store import store_backup, store_backups, store_rebuild, store_restore, store_status
-    from .store_secrets import find_backend, rotate_agent_keys, rotate_certificates, rotate_gossip_key
+    from .store_secrets import rotate_agent_keys, rotate_certificates, rotate_gossip_key
     from .store_servers import (
         recover_quorum,
         store_add_server,
@@ -65,9 +66,10 @@ _HELPERS = {
     "engines": ("one_by_one", "outcome", "restart_engines", "show", "upgrade_engines"),
     "migrate": ("leave_store",),
     "overlay": ("change_network",),
+    "runner": ("find_backend",),
     "session": ("Progress", "confirm", "session"),
     "status": ("wait_for_engines",),
-    "store_secrets": ("find_backend", "rotate_agent_keys"),
+    "store_secrets": ("rotate_agent_keys",),
     "store_servers": ("recover_quorum",),
     "swarm": ("recover_swarm", "uses_swarm"),
 }

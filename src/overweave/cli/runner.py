@@ -145,3 +145,9 @@ def host_of(c: FleetContext, options: Options, name: str) -> tuple[Fleet, Host |
         open_firewall=options.open_firewall,
     )
     return wanted, fleet.find(wanted, name) or fleet.find(wanted, parse_host(name).name)
+
+
+def find_backend(c: FleetContext, inventory: str | None = None) -> str:
+    """Return the name of the backend that the hosts use."""
+    with open_session(c, inventory) as session:
+        return gather_facts(session).fleet.backend

@@ -29,7 +29,8 @@ def status(c: FleetContext, options: Options = READING_NETWORK) -> None:
     Show engines, swarm or store, gossip and networks.
 
     Ends with a verdict. Exit code 1 if something is down: an engine, a node, the store, the leader, a peer
-    of the tunnel or a monitor. Sends no packets between containers: `fab validate-overlay` does.
+    of the tunnel or a monitor; or if an address pool is full. Sends no packets between containers:
+    `fab validate-overlay` does.
 
     Example: fab status -H host1,host2
     """
@@ -40,7 +41,8 @@ def status(c: FleetContext, options: Options = READING_NETWORK) -> None:
             state = replace(state, unlisted=())
         elif state.led_elsewhere and not c.host_names:
             state = replace(state, down=(*state.down, f"the inventory has no {state.words.member}"))
-        state = replace(state, down=state.down + state.monitors_down)
+        full = tuple(str(pool) for pool in state.addresses if pool.used >= pool.size)
+        state = replace(state, down=state.down + state.monitors_down + full)
         whole = {"healthy": state.healthy and not missing, "verdict": verdict.verdict(state, missing)}
         report = Group(text.state(state), *verdict.lines(state, missing))
         show(report, data.state(state) | whole | not_asked.data(missing), options.json)

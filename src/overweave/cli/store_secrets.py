@@ -25,7 +25,6 @@ from .executor import FleetContext, Section, cluster_task
 from .options import CHANGING, HOSTS, ROTATING, Options, of_runbook
 from .overlay import asking, conclude_change, show_deployment
 from .runner import Run, start
-from .session import open_session
 
 KEY = "SWMKEY-1-"
 
@@ -112,12 +111,6 @@ def store_token(c: FleetContext, file: str, options: Options = HOSTS) -> None:
             )
         write_secret(path, token)
         run.show(f"{file}: the store's management token, which only you can read", {})
-
-
-def find_backend(c: FleetContext, inventory: str | None = None) -> str:
-    """Return the name of the backend that the hosts use."""
-    with open_session(c, inventory) as session:
-        return gather_facts(session).fleet.backend
 
 
 def rotate_agent_keys(c: FleetContext, inventory: str | None = None, *, tunnel: bool = False) -> None:

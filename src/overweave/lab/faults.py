@@ -46,13 +46,14 @@ def power_off(host: LabHost, *, hard: bool = True) -> None:
             host.shut_down()
 
 
-def power_on(host: LabHost) -> None:
-    """Undo `power_off`: boot the host, and return when it answers ssh and its engine is active."""
+def power_on(host: LabHost, *, wait: bool = True) -> None:
+    """Undo `power_off`: boot the host, and ``wait`` until it answers ssh and its engine is active."""
     with locked(host.spec.lock, keep=True) as lock:
         if not host.running:
             host.kill()
             host.start(lock)
-    wait_until_up([host], lambda _: None)
+    if wait:
+        wait_until_up([host], lambda _: None)
 
 
 def drop(host: LabHost, protocol: str, port: int, peer: str | None = None) -> None:

@@ -36,7 +36,7 @@ CHECKS = {
     Layer.TUNNEL: "tunnel",
     Layer.CONTROL: "endpoints gossip nodes routed store swarm engines.store addresses.free addresses.use",
     Layer.DATA: "containers network rows vxlan pairs.loss pairs.mtu pairs.round-trip",
-    Layer.NAMES: "endpoints.names endpoints.aliases",
+    Layer.NAMES: "endpoints.aliases",
 }
 """The checks of each layer, by their whole name or by the part before the dot."""
 OVERLAY = Outage.CONTROL | Outage.DATA

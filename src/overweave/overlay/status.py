@@ -16,6 +16,7 @@ from overweave.remote.facts.other_engine import OtherEngine
 from overweave.remote.gossip.islands import islands, unseen
 from overweave.remote.steps import some
 
+from .address_use import AddressUse, count_address_use
 from .addresses import addresses
 from .backend import Membership, Status, Words, backend_of
 from .monitor import wanted_monitor, why_stopped
@@ -57,6 +58,7 @@ class State:
     monitors: Mapping[str, str] = field(default_factory=dict)
     """What is wrong with each host's monitor, "" if it runs. Empty in a fleet without monitors."""
     data: Mapping[str, object] = field(default_factory=dict)
+    addresses: tuple[AddressUse, ...] = ()
 
     @property
     def healthy(self) -> bool:
@@ -94,6 +96,7 @@ def summarize(facts: FleetFacts) -> State:
         user_space=tuple(name for name, host in facts.hosts.items() if is_up(host) and in_user_space(host)),
         monitors={name: why_stopped(facts.hosts[name].monitor) for name in monitored},
         data=status.data,
+        addresses=tuple(count_address_use(facts)),
     )
 
 

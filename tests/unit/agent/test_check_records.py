@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.agent.measurements import resolve, run
+from overweave.agent.measurements import run
+from overweave.agent.name_measurements import resolve
 from overweave.agent.pairing import BRIEFLY, name_pairs, pair_up, peer_pairs
 from overweave.agent.records import (
     MOST_RECORDS,

@@ -163,7 +163,7 @@ def test_a_file_that_cannot_be_written_is_reported_once_and_keeps_no_old_verdict
 
 def test_series_lines_and_failures_are_bounded():
     state = after(*(probe(FAILED, f"c{n}", to=f"host{n}") for n in range(5000)))
-    assert len(samples(metrics(state))) == len(samples(metrics(after()))) + MOST_SERIES == 45
+    assert len(samples(metrics(state))) == len(samples(metrics(after()))) + MOST_SERIES == 46
     assert (len(state.failures), state.why) == (MOST_FAILURES, "5000 of 5000 probes failed")
     assert len(list(changes(after(), state))) == len(list(changes(state, after()))) == MOST_LINES + 2
 

@@ -90,7 +90,7 @@ def test_a_damaged_file_closes_everything(tmp_path):
     ("entry", "message", "hint"),
     [
         ("ports: [5432]", "'5432' has to begin with its protocol: write tcp/5432", ""),
-        ("ports: 53/udp", "write udp/53", ""),
+        ("ports: 53/sctp", "is no port", ""),
         ("ports: tcp/70000", "ports go from 1 to 65535", ""),
         ("ports: tcp/90-80", "the lower one comes first", ""),
         ("ports: sctp/9", "is no port such as tcp/5432", ""),

@@ -136,7 +136,7 @@ def test_a_monitor_gets_a_listing_of_the_age_that_it_asks_for(serve, listing):
         (KEY, "web1", Listing((Endpoint(host="web2"),)), "containers of another host"),
         (KEY, "web1", Listing((), (Published(host="web2"),)), "containers of another host"),
         (KEY, "web1", Listing((Endpoint(host="web1", address="a-name"),)), "address is not valid"),
-        (KEY, "web1", ["x" * monitor_peers.MOST_BYTES], "more than 2 MiB"),
+        (KEY, "web1", Listing((Endpoint("x" * monitor_peers.MOST_BYTES),)), "more than 2 MiB"),
     ],
 )
 def test_a_wrong_answer_is_refused(serve, key, host, listing, why):

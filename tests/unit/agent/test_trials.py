@@ -53,13 +53,15 @@ def test_verdicts_are_the_models_and_each_container_and_pair_of_groups_has_one(s
     host, own = expected.host("host1"), ends[::2]
     parties[host.id] = Party("", host.address, host="host1")
 
-    def allows(client, server, port):
+    def allows(client, server, port, protocol="tcp"):
         return policy_model.allows(
-            written, CONFIG.ranges, parties[client.id], parties[server.id], "tcp", port
+            written, CONFIG.ranges, parties[client.id], parties[server.id], protocol, port
         )
 
     chosen = list(trials(expected, host, own, ends[1::2], None))
-    assert all(allows(t.client, t.server, port) != bool(t.denial) for t in chosen for port in t.ports)
+    assert all(
+        allows(t.client, t.server, port, t.protocol) != bool(t.denial) for t in chosen for port in t.ports
+    )
     pairs = {(t.client.terms, t.server.terms, t.server.host) for t in chosen if t.client is not host}
     assert pairs >= {(a.terms, b.terms, b.host) for a in own for b in ends if a != b}
     for one in (end for end in own if end.terms):
@@ -114,7 +116,7 @@ def test_a_thousand_rules_take_a_bounded_round():
     for turn, most in ((7, 100), (None, 250 + 2 * 256)):
         chosen = list(trials(expected, expected.host("host1"), own, others, turn))
         assert 50 < len({(trial.client, trial.server) for trial in chosen}) <= most
-        assert max(Counter((trial.client, trial.server) for trial in chosen).values()) <= 3
+        assert max(Counter((trial.client, trial.server) for trial in chosen).values()) <= 5
     assert {trial.server for trial in chosen if trial.denial} >= set(own)
 
 

@@ -121,9 +121,11 @@ def test_a_teardown_is_refused_while_containers_of_users_are_on_the_network(want
     assert refused.value.exit_code == Refused.exit_code
     assert str(refused.value) == (
         "host1: containers are on the overlay here: a, b, c and 3 more\n"
-        "  -> take them off it with `docker network disconnect overweave a` there, or remove them\n"
+        "  -> take them off it with `for c in a b c d db web; do docker network disconnect overweave $c; "
+        "done` there, or remove them\n"
         "host2: containers are on the overlay here: client, stopped (stopped)\n"
-        "  -> take them off it with `docker network disconnect overweave client` there, or remove them"
+        "  -> take them off it with `for c in client stopped; do docker network disconnect overweave $c; "
+        "done` there, or remove them"
     )
     # Where the network is gone already, nobody is in the way.
     del site.shared["overweave"]

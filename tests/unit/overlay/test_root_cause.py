@@ -44,7 +44,7 @@ def tree(findings, relays=layers.NO_RELAYS):
 def test_errors_come_from_the_lowest_layer_up_and_before_warnings():
     checks = "resources.disk engine.unit route.bridge firewall.forward tunnel.key swarm.ingress vxlan.left"
     ordered = [
-        *(error(check, "") for check in (*checks.split(), "endpoints.names")),
+        *(error(check, "") for check in (*checks.split(), "endpoints.aliases")),
         warning("kernel.links", ""),
     ]
     assert layers.folded(reversed(ordered)) == ordered

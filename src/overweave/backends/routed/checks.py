@@ -52,7 +52,7 @@ class RoutedChecks(Checks):
     def doctor(self) -> Added[DoctorCheck]:
         from . import doctor
 
-        return {FIRST: (doctor.hosts, doctor.peers, doctor.policies, _bgp_faults)}
+        return {FIRST: (doctor.hosts, doctor.peers, doctor.policies, doctor.check_slices, _bgp_faults)}
 
     def preflight_in_doctor(self) -> Sequence[Check]:
         return (flannel.faults, policy.foreign_marks, policy.check_wanted_selectors)

@@ -7,8 +7,10 @@ from dataclasses import replace
 from hashlib import sha256
 
 from overweave.agent.policy import CLOSED
-from overweave.agent.routed_config import PEER_PORT, TUNNEL
+from overweave.agent.routed_config import FLANNEL, PEER_PORT, TUNNEL
 from overweave.core.findings import Finding, Outage, error, warning
+from overweave.overlay.address_use import count_address_use
+from overweave.overlay.doctor.endpoints import filling
 from overweave.overlay.doctor.engines import DEPLOY
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
@@ -158,3 +160,16 @@ def peers(live: Live, places: Places) -> Iterator[Fault]:
             yield Fault(
                 replace(finding.about(others), follows=Outage.HOST | Outage.CONTROL), moment=RECONNECT_SECONDS
             )
+
+
+def check_slices(live: Live, places: Places) -> Iterator[Fault]:
+    """Report slices that are full, or nearly so."""
+    configs = slices.configs(live.fleet, live.facts.hosts)
+    for pool in count_address_use(live.facts):
+        if config := configs.get(pool.host):
+            setting = f"set `routed: {{slice: {config.length - 1}}}` in the inventory"
+            if config.mode == FLANNEL:
+                setting = "lower flannel's SubnetLen"
+            enlarge = f"{setting} and run `fab deploy-overlay --replace-network`"
+            where = f"its slice {config.slices(config.number)[0]}"
+            yield from filling(where, pool.used, pool.size, enlarge, pool.host)

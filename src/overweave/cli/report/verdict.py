@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from rich.console import RenderableType
 from rich.text import Text
 
+from overweave.core.grouping import grouped
 from overweave.core.not_asked import NotAsked, were_not_asked
 from overweave.core.printable import one_line
 from overweave.core.wording import counted
@@ -36,6 +37,8 @@ def verdict(state: State, missing: NotAsked) -> str:
 
 
 def lines(state: State, missing: NotAsked) -> Iterator[RenderableType]:
+    for fullest, *_ in split([*grouped((pool.network, pool) for pool in state.addresses).values()])[0]:
+        yield Hanging(Text(one_line(f"addresses: {fullest}")), 2)
     if state.monitors:
         running = sum(not why for why in state.monitors.values())
         yield Text(f"monitors: {running} of {len(state.monitors)} run", "red" if state.monitors_down else "")

@@ -59,6 +59,15 @@ groups:
           summary: "More published ports than before don't answer {{ $labels.host }}"
           description: A firewall may intend that. `overweave check` reads its rules.
 
+      - alert: OverweaveAddressesLow
+        expr: overweave_addresses_used_ratio > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A network of {{ $labels.host }} is running out of addresses"
+          description: Run `overweave doctor` to see which, and how to enlarge it.
+
       - alert: OverweaveCheckFailed
         expr: >-
           overweave_healthy == 0 and overweave_check_timestamp_seconds

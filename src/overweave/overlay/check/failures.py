@@ -6,7 +6,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from overweave.agent.measurements import DISCARD
-from overweave.agent.records import EGRESS, FORBIDDEN, NAMES, PEERS, POLICY, PORTS, Result
+from overweave.agent.records import (
+    EGRESS,
+    FORBIDDEN,
+    MESH_PORT,
+    NAMES,
+    OF_SERVICES,
+    PEERS,
+    POLICY,
+    PORTS,
+    VIRTUAL_ADDRESS,
+    Result,
+)
 from overweave.core.findings import Finding, Outage, Severity
 from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
@@ -15,6 +26,7 @@ from overweave.overlay.layers import Layer, breaks, hosts_of, layer_of
 FROM, TO, BOTH = "from", "to", "from and to"
 FORWARDING = "kernel.forwarding"
 """Only a warning of doctor, because the overlay works without it."""
+NO_BALANCER = "kernel.ipvs"
 BELOW = {Layer.ROUTE, Layer.FIREWALL}
 LAYERS = {
     PEERS: BELOW | {Layer.TUNNEL, Layer.CONTROL, Layer.DATA},
@@ -72,8 +84,8 @@ class Failure:
 
 
 def subjects(result: Result) -> Iterator[Subject]:
-    """None for a hole: it is in the tables of a host, where most probes may still pass."""
-    if result.check == FORBIDDEN:
+    """None for a hole or a service: these are in the tables of a host, where most probes may still pass."""
+    if result.check in (FORBIDDEN, *OF_SERVICES):
         return
     ends = {FROM: (result.source_host, result.source), TO: (result.target_host, result.target)}
     for direction in (FROM,) if result.kind == EGRESS else (FROM, TO) if result.source else (TO,):
@@ -110,14 +122,15 @@ def _holes_first(result: Result) -> tuple[bool, ...]:
     """Of these, a report should name those between containers, at a port that is in use."""
     if result.check != FORBIDDEN:
         return (True,)
-    return False, result.port == DISCARD, not (result.network and result.source)
+    return False, result.port in (0, DISCARD), bool(result.protocol), not (result.network and result.source)
 
 
 def _job(result: Result) -> tuple[str, str]:
     """Probes that do the same job are compared. A probe of peers passes as one check, and fails as two."""
     if result.kind == EGRESS:
         return result.kind, result.target
-    return (result.check if result.kind in (PORTS, POLICY) else result.kind), ""
+    is_apart = result.kind in (PORTS, POLICY) or result.check in OF_SERVICES
+    return (result.check if is_apart else result.kind), ""
 
 
 def _hosts(result: Result) -> tuple[str, ...]:
@@ -125,7 +138,8 @@ def _hosts(result: Result) -> tuple[str, ...]:
         # Only a container's host enforces the policy.
         ends = (result.source, result.source_host), (result.target, result.target_host)
         return tuple(sorted({host for container, host in ends if container and host}))
-    return tuple(sorted({result.source_host, *([] if result.kind == EGRESS else [result.target_host])}))
+    is_local = result.kind == EGRESS or result.check in OF_SERVICES
+    return tuple(sorted({result.source_host, *([] if is_local else [result.target_host])}))
 
 
 def with_cause(failure: Failure, findings: Sequence[Finding]) -> Failure:
@@ -137,6 +151,8 @@ def with_cause(failure: Failure, findings: Sequence[Finding]) -> Failure:
         layer, of_overlay = layer_of(finding.check), bool(breaks(finding) & (Outage.CONTROL | Outage.DATA))
         if failure.check == FORBIDDEN:
             return near and finding.check in OF_HOLES
+        if finding.check == NO_BALANCER:
+            return near and failure.check in (VIRTUAL_ADDRESS, MESH_PORT)
         if kind == POLICY and finding.check in OF_HOLES:
             return near
         if kind not in LAYERS:

@@ -21,7 +21,7 @@ def last_hops(
     agents: Agents, results: Sequence[Result], endpoints: Mapping[str, Endpoint]
 ) -> dict[Result, str]:
     """A sentence for each result whose SYN failed, of at most 16 results."""
-    traced = [result for result in results if result.port]
+    traced = [result for result in results if result.port and not result.protocol]
     run = new_run()
     places = grouped((e.host, e.namespace) for r in traced for e in _ends(r, endpoints))
     hosts = {host for result in traced for host in (result.source_host, result.target_host) if host}

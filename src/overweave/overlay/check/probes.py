@@ -42,13 +42,12 @@ class Skipped:
 @frozen
 class Probed:
     """The ``results`` of the last round, and the containers that it had. ``lost`` says for each host why
-    nothing was measured there. ``on_mesh`` counts containers with ports on a swarm's routing mesh."""
+    nothing was measured there."""
 
     results: tuple[Result, ...] = ()
     endpoints: tuple[Endpoint, ...] = ()
     skipped: tuple[Skipped, ...] = ()
     lost: Mapping[str, str] = field(default_factory=dict)
-    on_mesh: int = 0
 
     @property
     def containers(self) -> int:
@@ -72,7 +71,7 @@ def probe(
     first = agents.ask(
         "start", {n: (settings[n], label, list(kinds)) for n in names if n not in lost}, _first
     )
-    listings = {host: listing for host, (listing, _, _) in first.items()}
+    listings = {host: listing for host, (listing, _) in first.items()}
     started = session.clock.monotonic()
     while True:
         results = _measure(agents, settings, listings, intended)
@@ -86,9 +85,8 @@ def probe(
         # If some probe fails in every round for so long, much is lost, and no container is just starting.
         tuple(r._replace(state=FAILED) if r in waiting else r for r, _ in results),
         tuple(endpoint for listing in listings.values() for endpoint in listing.endpoints),
-        tuple(Skipped(host, *one) for host, (_, skipped, _) in first.items() for one in skipped),
+        tuple(Skipped(host, *one) for host, (_, skipped) in first.items() for one in skipped),
         lost | agents.lost,
-        sum(on_mesh for _, _, on_mesh in first.values()),
     )
 
 
@@ -141,6 +139,6 @@ def far_groups(
     return found
 
 
-def _first(answer: Any) -> tuple[Listing, list[tuple[str, str]], int]:
-    listing, skipped, on_mesh = answer
-    return Listing.decode(listing), [(one_line(name), one_line(why)) for name, why in skipped], int(on_mesh)
+def _first(answer: Any) -> tuple[Listing, list[tuple[str, str]]]:
+    listing, skipped = answer
+    return Listing.decode(listing), [(one_line(name), one_line(why)) for name, why in skipped]

@@ -99,7 +99,7 @@ def _direct(
 ) -> Iterator[Result]:
     """Without those for published ports, and for targets of the inventory."""
     for result in results:
-        if result.check in (ALLOWED, FORBIDDEN, TO_FLEET) and result.port:
+        if result.check in (ALLOWED, FORBIDDEN, TO_FLEET) and result.port and not result.protocol:
             if target := ends.get(result.target_id):
                 if result.address in (target.address, target.address6):
                     yield result

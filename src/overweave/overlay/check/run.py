@@ -7,7 +7,17 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial
 
-from overweave.agent.records import FAILED, FORBIDDEN, LOCAL_PORT, PASSED, REMOTE_PORT, Result
+from overweave.agent.records import (
+    FAILED,
+    FORBIDDEN,
+    LOCAL_PORT,
+    MESH_PORT,
+    NOT_STARTED,
+    PASSED,
+    REMOTE_PORT,
+    VIRTUAL_ADDRESS,
+    Result,
+)
 from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
 from overweave.core.findings import Finding, error
 from overweave.core.not_asked import NotAsked
@@ -21,12 +31,14 @@ from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.overlay.validate import validate
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.question import ask_all
+from overweave.remote.facts.swarm.balancer import GET_IPVS, HAS_IPVS
 
 from .agents import Agents
 from .closed_ports import ClosedPorts
 from .differences import differences
 from .diverted_ports import with_diverted
-from .failures import Failure, failures, with_cause
+from .failures import NO_BALANCER, Failure, failures, with_cause
 from .last_hop import last_hops
 from .probes import Probed, probe
 from .reach import named_hosts, reach
@@ -76,10 +88,21 @@ def measure(session: Session, facts: FleetFacts) -> tuple[Probed, list[Failure],
             r for r in probed.results if r.check != REMOTE_PORT or not r.problem or r.target_id not in dead
         ]
         probed = replace(probed, results=tuple(results))
-        failed = (_with_rule(result, closed.rules) for result in results if result.state == FAILED)
+        failed = (
+            _with_rule(result, closed.rules)
+            for result in results
+            if result.state == FAILED and result.check != NOT_STARTED
+        )
         if found := failures(failed, (result for result in results if result.state == PASSED)):
             found[:MOST_EXPLAINED] = _explained(session, agents, found[:MOST_EXPLAINED], probed)
-    return probed, found, list(of_probes(probed, closed.rules))
+    return probed, found, [*of_probes(probed, closed.rules), *_check_balancers(session, found)]
+
+
+def _check_balancers(session: Session, found: Sequence[Failure]) -> list[Finding]:
+    hosts = sorted({host for one in found if one.check in (VIRTUAL_ADDRESS, MESH_PORT) for host in one.hosts})
+    has_ipvs = session.each(hosts, lambda host: ask_all(session.hosts[host], HAS_IPVS)[HAS_IPVS]).all()
+    seen = "its kernel has no IPVS, which virtual addresses and the routing mesh need"
+    return [error(NO_BALANCER, seen, fix=GET_IPVS, host=host) for host in hosts if not has_ipvs[host]]
 
 
 def _with_rule(result: Result, rules: Mapping[tuple[str, int], str]) -> Result:

@@ -14,6 +14,7 @@ from overweave.agent.records import (
     FORBIDDEN,
     KINDS,
     NO_TARGET,
+    NOT_STARTED,
     PASSED,
     POLICY,
     REMOTE_PORT,
@@ -109,9 +110,11 @@ def of_probes(probed: Probed, rules: Mapping[tuple[str, int], str]) -> Iterator[
         yield error("probes.unmeasured", f"its containers were not probed: {why}", fix=fix, host=host)
     for one in probed.skipped:
         yield note("probes.skipped", f"{one.container} was not probed: {one.why}", host=one.host)
-    if probed.on_mesh:
-        seen = f"ports on the routing mesh were not probed, of {counted(probed.on_mesh, 'task')}"
-        yield note("probes.mesh", seen, fix="`fab prove-services --all` tests them")
+    for result in (r for r in probed.results if r.check == NOT_STARTED and r.state == FAILED):
+        name = one_line(result.source)
+        seen = f"{name} should be running, and failed to start: {one_line(result.problem, 300)}"
+        fix = f"remove that cause, then `docker start {shlex.quote(name)}` there"
+        yield error(NOT_STARTED, seen, fix=fix, host=result.source_host)
     failing = {host for r in probed.results if r.state == FAILED for host in (r.source_host, r.target_host)}
     for result in probed.results:
         if result.check != REMOTE_PORT:

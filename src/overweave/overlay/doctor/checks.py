@@ -23,7 +23,6 @@ CHECKS: tuple[Check, ...] = (
     endpoints.duplicates,
     endpoints.macs,
     endpoints.gateways,
-    endpoints.names,
     endpoints.aliases,
     containers.without_network,
     containers.without_overlay,

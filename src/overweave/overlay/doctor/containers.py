@@ -93,5 +93,5 @@ def check_network_modes(live: Live, places: Places) -> Iterator[Fault]:
             if not exists and one.mode not in ("default", *ALWAYS, *one.networks):
                 mode = quote(one_line(one.mode, 100))
                 seen = f"{one.name} can't start again: it was created on network {mode}, which is gone"
-                fix = f"`docker network create --internal {mode}` there lets it start; then recreate it on {ours}"
+                fix = f"`docker network create --internal {mode}` there lets it start; then recreate it"
                 yield Fault(error("containers.mode", seen, fix=fix, host=host))

@@ -79,24 +79,15 @@ def gateways(live: Live, places: Places) -> Iterator[Fault]:
         yield Fault(fault, () if attachment.fixed else (step,))
 
 
-def names(live: Live, places: Places) -> Iterator[Fault]:
-    """Several containers with one name on a network: which one answers is chance."""
-    by_name = grouped(((p.attachment.network, p.attachment.container), p) for p in places.live.values())
-    for (_, name), holders in by_name.items():
-        if len(holders) > 1:
-            where = ", ".join(place.host for place in holders)
-            seen = f"containers on {where} have the name {name} on {holders[0].attachment.network_name}"
-            yield Fault(warning("endpoints.names", seen, fix="rename all but one of them"))
-
-
-def filling(where: str, used: int, size: int) -> Iterator[Fault]:
+def filling(where: str, used: int, size: int, enlarge: str = "", host: str = "") -> Iterator[Fault]:
     if size and used > FULL * size:
         full = used >= size
         seen = f"{'all' if full else f'{used} of'} {size} addresses of {where} are in use"
         matters = "no more containers can join" if full else "a container that finds none does not start"
-        fix = "remove containers that nobody needs, or recreate the network with a larger subnet"
+        enlarge = enlarge or "recreate the network with a larger subnet"
+        fix = f"remove containers that nobody needs, or {enlarge}"
         make = error if full else warning
-        yield Fault(make("addresses.use", seen, matters=f"{matters} (moby#43052)", fix=fix))
+        yield Fault(make("addresses.use", seen, matters=f"{matters} (moby#43052)", fix=fix, host=host))
 
 
 def holding(live: Live, network: str, addresses: tuple[str, ...], why: str) -> HoldAddresses | None:
@@ -129,9 +120,7 @@ def aliases(live: Live, places: Places) -> Iterator[Fault]:
         holders = grouped((name, (host, one)) for host, one in members for name in one.names(live.aliases))
         for name, its in sorted(holders.items()):
             on_overlay = [one for _, one in its if one.network == network]
-            # `names` has containers with one name.
-            is_alias = any(one.container.lower() != name for _, one in its)
-            if on_overlay and is_alias and len({one.project for _, one in its}) > 1:
+            if on_overlay and len({one.project for _, one in its}) > 1:
                 yield _shared_alias(name, on_overlay[0].network_name, its)
 
 

@@ -58,3 +58,25 @@ def test_selectors_without_a_container_and_second_networks_are_warnings():
         ("warning", "rule 2: name cache matches no container on overweave"),
         ("warning", "a rule selects db, which is also on shop_default"),
     ]
+
+
+def with_revisions(*policies):
+    numbers = range(1, len(policies) + 1)
+    facts = facts_of(deployed({}, *numbers), *numbers)
+    for name, (revision, rules) in zip(facts.fleet.names, policies, strict=True):
+        facts = changing(
+            facts, name, routed=replace(facts.hosts[name].routed, policy=rules, revision=revision)
+        )
+    return facts
+
+
+@pytest.mark.parametrize("newer", [(), (RULES[0]._replace(allow=()),)])
+def test_hosts_that_have_missed_a_change_do_not_outvote_it(newer):
+    facts = with_revisions((1, RULES), (1, RULES), (2, newer))
+    assert policy.wanted_rules(facts.fleet, facts.hosts) == newer
+
+
+def test_only_an_inventory_decides_between_two_policies_of_one_revision():
+    facts = with_revisions((2, RULES), (2, ()))
+    assert "policy.members" in {one.check for one in policy.findings(facts)}
+    assert {step.revision for step in policy.changes(with_policy(facts)).values()} == {3}

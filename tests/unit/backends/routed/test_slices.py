@@ -103,3 +103,13 @@ def test_a_full_range_takes_a_dead_hosts_slice_last_and_refuses_its_return():
     assert found(deployed(configs, 1, 3, 4, 5, **small), 1, 2, 3, 4, 5, **small) == [
         ("error", "host2", "its slice 10.211.0.32/28 is that of host5 now")
     ]
+
+
+@pytest.mark.parametrize(
+    ("answering", "may_add"), [((2, 3, 4), True), ((1, 2), True), ((3, 4), False), ((1,), False)]
+)
+def test_only_a_majority_adds_a_host_while_others_are_down(answering, may_add):
+    facts = facts_of(deployed({}, 1, 2, 3, 4), *answering, 5)
+    facts = facts.with_fleet(replace(facts.fleet, skip_unreachable=True))
+    assert (list(preflight.members(facts)) == []) is may_add
+    assert RoutedPlanner(facts).slices.numbers["host5"] == 5

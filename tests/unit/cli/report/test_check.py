@@ -146,7 +146,7 @@ def test_words_of_hosts_stay_text(word):
 def test_a_large_fleet_in_which_everything_fails():
     large = all_broken(1000)
     assert sum(map(len, metrics(large).values())) == sum(map(len, metrics(all_broken(50)).values())) < 70
-    assert len(printed(large).splitlines()) < 70
+    assert len(printed(large).splitlines()) < 80
     assert len(page(large)) < 70_000
     assert len(check_junit.document(large, "shop", AT)) < 2000 * len(large.hosts)
 

@@ -672,11 +672,9 @@ def test_a_container_with_the_gateways_address_gets_another(overlay):
     assert [type(step) for step in faults[0].remedies] == [RejoinNetwork]
 
 
-def test_two_containers_of_one_name_are_a_warning(overlay):
+def test_replicas_with_one_name_are_no_finding(overlay):
     overlay.attachments[3] = (attachment(3, container="app-host2"),)
-    assert ("endpoints.names", "", "containers on host2, host3 have the name app-host2 on overweave") in (
-        overlay.told()
-    )
+    assert overlay.told() == []
 
 
 def test_addresses_in_use_that_the_store_would_give_away_are_held(overlay):

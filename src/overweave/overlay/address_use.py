@@ -1,0 +1,43 @@
+"""Counts the addresses that containers have on the networks that span the fleet. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from overweave.agent.records import RESERVED_ADDRESSES
+from overweave.core.frozen import frozen
+from overweave.core.ip import ipv4_networks
+from overweave.remote.facts.fleet import FleetFacts
+
+
+@frozen
+class AddressUse:
+    """``host`` is the one whose slice the pool is; "" for a pool of all hosts."""
+
+    network: str
+    host: str
+    used: int
+    size: int
+
+    def __str__(self) -> str:
+        where = f" in the slice of {self.host}" if self.host else ""
+        return f"containers have {self.used} of {self.size} addresses of {self.network}{where}"
+
+
+def count_address_use(facts: FleetFacts) -> list[AddressUse]:
+    """Return the use of each pool, the fullest first."""
+    used = Counter(
+        one.network for engine in facts.engines.values() for one in engine.attachments if one.address
+    )
+    pools = {
+        network.id: AddressUse(
+            network.name,
+            host if network.scope == "local" else "",
+            used[network.id],
+            sum(subnet.num_addresses - RESERVED_ADDRESSES for subnet in ipv4_networks(network.subnets)),
+        )
+        for host, engine in facts.engines.items()
+        for network in engine.networks
+        if network.spans_hosts and not network.is_ingress
+    }
+    return sorted((pool for pool in pools.values() if pool.size > 0), key=lambda pool: -pool.used / pool.size)
