@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from overweave.lab import LabHost
 
+from . import rolling
 from .deployments import last_words
 from .targets import Target, conclude
 from .workload import Workload, deployed, journal, must, parser_of, usage
@@ -40,16 +41,27 @@ def main(words: Sequence[str]) -> int:
     parser.add_argument("--pause", type=float, default=4, help="mean seconds between a host's changes")
     parser.add_argument("--check-every", type=float, default=30, metavar="SECONDS", help="default: 30")
     parser.add_argument("--seed", type=int, default=1, help="of the changes (default: %(default)s)")
+    parser.add_argument("--backend", choices=("swarm", "routed"), default="swarm", help="default: swarm")
+    parser.add_argument(
+        "--rolling",
+        action="store_true",
+        help="make rolling updates of Compose replicas, and in a swarm of a service",
+    )
     wanted = parser.parse_args(words)
-    with deployed(wanted.hosts, wanted.subnet, "--monitor") as workload:
+    with deployed(wanted.hosts, wanted.subnet, "--monitor", "--backend", wanted.backend) as workload:
         hosts, done = workload.hosts, threading.Event()
         workload.start(range(1, STEADY + 1))
         workload.must("check")
         workload.wait_until_healthy()
         began, before = time.time(), [usage(host) for host in hosts]
         with ThreadPoolExecutor(len(hosts) + 1) as pool:
-            changing = [pool.submit(_change, workload, h, wanted.seed, wanted.pause, done) for h in hosts]
-            changing.append(pool.submit(_move, workload, wanted.seed, 4 * wanted.pause, done))
+            if wanted.rolling:
+                changing = [pool.submit(rolling.update_replicas, workload, done)]
+                if wanted.backend == "swarm":
+                    changing.append(pool.submit(rolling.update_service, workload, done))
+            else:
+                changing = [pool.submit(_change, workload, h, wanted.seed, wanted.pause, done) for h in hosts]
+                changing.append(pool.submit(_move, workload, wanted.seed, 4 * wanted.pause, done))
             try:
                 statuses = _check(workload, began, wanted.minutes * 60 * WARM_UP, wanted.check_every)
                 warm = [usage(host) for host in hosts]

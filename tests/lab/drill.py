@@ -11,13 +11,13 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from tests.lab.bed import LAB, NET, Bed, Ran, bed_of, fresh, load
 
-from overweave.core.errors import OverweaveError
+from overweave.core.errors import DeadlineExceeded, OverweaveError
 from overweave.lab import LabHost, faults
 from overweave.lab.waiting import wait_for
 
@@ -69,6 +69,24 @@ def on(hosts: Sequence[LabHost]) -> None:
     """Boot hosts; returns when their engines are active."""
     with ThreadPoolExecutor(len(hosts)) as pool:
         list(pool.map(faults.power_on, hosts))
+
+
+def restart_and_reboot(bed: Bed, rebooted: str, *words: str) -> None:
+    """End a procedure's test: all of the users' containers must start again, those with a restart policy must
+    return after a reboot of one host, and `check` with these ``words`` must be green."""
+    running = "docker ps --format '{{.Names}}' | grep -vE '^(overweave-|consul$|etcd$)' || :"
+    for host in (host for host in bed.hosts if host.running):
+        bed.do(host.name, f"({running}) | xargs -r docker restart -t 1")
+    policy = '{{if ne .HostConfig.RestartPolicy.Name "no"}}{{.Name}}{{end}}'
+    returning = f"docker ps -q | xargs -r docker inspect -f '{policy}'"
+    before, host = set(bed.do(rebooted, returning).split()), bed.lab.host(rebooted)
+    off([host], hard=False)
+    on([host])
+    wait_for(lambda: before <= set(host.run(("sh", "-c", returning)).stdout.split()), 180, f"{before} to run")
+    with suppress(DeadlineExceeded):
+        wait_for(lambda: bed.fab("check", *words).status == 0, 120, "a green check")
+        return
+    bed.fab("check", *words).ok()
 
 
 @contextmanager

@@ -39,6 +39,7 @@ def judged(bed, faults, roles=ROLES):
     print(f"\nseed {SEED}; the reports are in {bed.folder}\n{table(outcomes)}")
     assert not [one.fault.name for one in outcomes if one.broken and one.fault in HARMLESS]
     assert not [one.fault.name for one in outcomes if not one.right and not one.fault.limit]
+    assert not [one.fault.name for one in outcomes if one.unfixed]
     return [one for one in outcomes if one.broken]
 
 

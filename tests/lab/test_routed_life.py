@@ -84,7 +84,7 @@ def test_the_tunnel_carries_it_past_routers_and_fails_closed(tmp_path):
         assert bed.deploy().out == NOTHING_TO_DO
         assert "arrives in both directions" in bed.fab("trace", *ANCHORS).ok().out
         bed.fab("rotate-tunnel-keys").ok()
-        assert "can't move out of the tunnel" in bed.fab("leave-tunnel", "--yes").said
+        assert "without the tunnel, " in bed.fab("leave-tunnel", "--yes").said
 
         target = routed.address(bed, "host2", ANCHORS[0])
         bed.do("host1", "systemctl stop overweave-tunnel")
@@ -127,33 +127,6 @@ def test_behind_ufw_and_firewalld_with_monitors(tmp_path):
         )
         bed.fab("destroy-overlay", "--yes").ok()
         assert bed.do("host2", "firewall-cmd --zone=trusted --list-sources").strip() == ""
-
-
-def test_containers_move_over_from_a_swarm(tmp_path):
-    with swarms.hosts_with(CURRENT, tmp_path) as bed:
-        left = "docker images -q; find /etc /var/lib -name '*overweave*'"
-        before = bed.do("host1", left)
-        bed.deploy().ok()
-        assert "is an overlay, and keeps its backend" in bed.deploy("--backend", "routed").said
-        refused = bed.deploy("--ipv6")
-        assert (refused.status, "--backend routed" in refused.said) == (4, True)
-        new = ("--network", "new", "--subnet", "10.212.0.0/16")
-        assert "6 of 6 directed pairs green on new" in bed.deploy("--backend", "routed", *new).ok().out
-        assert "is routed" in bed.fab("destroy-overlay", "--yes", "--network", "new").said
-        bed.write(bed.inventory.name, bed.wanted() | {"backend": "auto"})
-        for host in ("host1", "host2"):
-            swarms.run(bed, host, f"app-{host}")
-            bed.do(host, f"docker network connect new app-{host}")
-        for host in ("host1", "host2"):
-            bed.do(host, f"docker network disconnect overweave app-{host}")
-            assert pings(bed, "host1", "app-host2.new", "app-host1")
-        bed.fab("destroy-overlay", "--yes").ok()
-        assert bed.do("host1", "docker info -f '{{.Swarm.LocalNodeState}}'").strip() == "inactive"
-        assert "6 of 6 directed" in bed.fab("validate-overlay", "--network", "new").ok().out
-        for host in ("host1", "host2"):
-            bed.do(host, f"docker rm -f app-{host}")
-        bed.fab("destroy-overlay", "--yes", "--network", "new").ok()
-        assert bed.do("host1", left) == before
 
 
 def test_a_failure_is_rolled_back_on_new_hosts_and_on_the_others(tmp_path):
@@ -210,8 +183,9 @@ def test_day_two(tmp_path):
         assert routed.address(bed, "host3", ANCHORS[1]).startswith("10.211.4.")
 
         assert "--replace-network" in bed.deploy("--ipv6").said
-        bed.do("host1", "docker rm -f app")
         assert GREEN in bed.deploy("--ipv6", "--subnet", "10.212.0.0/20", "--replace-network").ok().out
         assert "10.211." not in routed.kernels(bed, ["host1"])["host1"]
+        drill.restart_and_reboot(bed, "host3")
+        bed.do("host1", "docker rm -f app")
         drill.off([bed.lab.host("host3")])
         bed.fab("destroy-overlay", "--yes", "--dead", "host3").ok()

@@ -26,7 +26,9 @@ def test_containers_come_back_and_reach_each_other(engine, managers, losses, tmp
         for host, policy in zip(bed.hosts, ("always", "unless-stopped", "always"), strict=True):
             swarms.run(bed, host.name, f"app-{host.name}", f"--network overweave --restart {policy}")
         swarms.run(bed, "host2", "stopped", "--network overweave --restart unless-stopped")
-        bed.do("host2", "docker stop stopped")
+        for name in ("sidecar", "stopped-sidecar"):
+            swarms.run(bed, "host2", name, "--network container:app-host2 --restart unless-stopped")
+        bed.do("host2", "docker stop stopped stopped-sidecar")
 
         def all_talk():
             return all(host.run(("docker", "exec", f"app-{host.name}", *CALLS)).ok for host in bed.hosts)
@@ -37,5 +39,6 @@ def test_containers_come_back_and_reach_each_other(engine, managers, losses, tmp
             drill.on(bed.hosts)
             wait_for(all_talk, 180, "containers that reach each other by name")
             print(f"Docker {engine}, {managers} managers: whole after {time.monotonic() - power:.0f} s")
+            wait_for(lambda: bed.hosts[1].run(("docker", "exec", "sidecar", *CALLS)).ok, 90, "the sidecar")
             bed.prove(GREEN)
         assert bed.do("host2", "docker ps -qf name=stopped") == ""

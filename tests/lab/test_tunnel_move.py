@@ -161,8 +161,10 @@ def test_each_backend_moves_in_boots_and_moves_out(three):
 @pytest.mark.long
 def test_each_backend_leaves_a_tunnel_that_it_began_in(three):
     three.deploy("--encrypt").ok()
-    with counting(three, "host1", ["host2"]) as counter, without_loss(counter, "out of the tunnel"):
-        assert GREEN in three.fab("leave-tunnel", "--yes", seconds=900).ok().out
+    with counting(three, "host1", ["host2"]) as counter:
+        with without_loss(counter, "out of the tunnel"):
+            assert GREEN in three.fab("leave-tunnel", "--yes", seconds=900).ok().out
+        drill.restart_and_reboot(three, "host2")
     assert three.deploy().out == NOTHING_TO_DO
     status = json.loads(three.fab("status", "--json", "-").ok().out)
     assert [host["advertise"] for host in status["hosts"]] == [host.address for host in three.hosts]

@@ -1,4 +1,4 @@
-"""Makes each change, asks `fab check` and the independent probe, and takes the change back."""
+"""Makes each change, asks `fab check` and the independent probe, runs the printed fixes, and undoes it."""
 
 from __future__ import annotations
 
@@ -13,8 +13,9 @@ from shlex import quote
 from string import Template
 from typing import Any
 
+from tests.lab import remedies
 from tests.lab.campaign import state, truth
-from tests.lab.campaign.faults import Fault
+from tests.lab.campaign.faults import HOST, Fault
 from tests.lab.campaign.site import Site, Spot
 
 from overweave.core.errors import DeadlineExceeded
@@ -22,7 +23,7 @@ from overweave.lab.waiting import wait_for
 
 BY_PROBE = "probe only"
 """The message of a failed probe names the cause. That does not count for the share."""
-HEAL_SECONDS = 120
+HEAL_SECONDS, FIX_SECONDS = 120, 40
 """Hosts that were cut off from each other have to find each other's gossip again."""
 
 
@@ -35,6 +36,10 @@ class Outcome:
     broken: tuple[str, ...]
     report: dict[str, Any]
     cause: str
+    fixes: tuple[str, ...] = ()
+    """The commands that the report has printed, and that were run."""
+    unfixed: str = ""
+    """What was still wrong after them."""
 
     @property
     def red(self) -> bool:
@@ -86,28 +91,52 @@ def _try(site: Site, fault: Fault, spot: Spot, namespaces: dict[str, str]) -> Ou
         inside = f"nsenter --net={namespaces[fault.place]}"
         return site.bed.do(spot.app.host, f"{assignments} {inside} sh -euc {quote(script)}")
 
-    before = state.read(shell)
+    before, apps = state.read(shell), site.apps
+    fixes, unfixed = [], ""
     try:
         shell(fault.script)
         site.forget()
         with ThreadPoolExecutor(1) as pool:
             probing = pool.submit(truth.broken, site)
             ran = site.bed.fab("check", "--json", inventory=site.inventory)
+        if ran.out and (fixes := remedies.list_fixes(json.loads(ran.out))):
+            unfixed = _run_fixes(site, spot, fixes)
     finally:
-        shell(fault.undo)
-        state.restore(shell, before)
+        # A fix that has restarted containers has also replaced their interfaces and rules.
+        if apps == site.apps:
+            shell(f"set +e\n{fault.undo}\ntrue" if fixes else fault.undo)
+            state.restore(shell, before)
+        elif fault.place == HOST:
+            shell(f"set +e\n{fault.undo}\ntrue")
         site.forget()
     assert ran.out, f"{fault.name}: {ran.err}"
     (site.bed.folder / f"{re.sub(r'[^A-Za-z0-9]+', '-', fault.name)}.json").write_text(ran.out)
     report = json.loads(ran.out)
     assert ran.status == (0 if report["healthy"] else 1), f"{fault.name}: {ran.err}"
     cause = Template(fault.cause).substitute({name: re.escape(value) for name, value in variables.items()})
-    return Outcome(fault, spot, tuple(sorted({trial.kind for trial in probing.result()})), report, cause)
+    broken = tuple(sorted({trial.kind for trial in probing.result()}))
+    return Outcome(fault, spot, broken, report, cause, tuple(command for _, command in fixes), unfixed)
 
 
-def _until_healthy(site: Site, after: str) -> None:
+def _run_fixes(site: Site, spot: Spot, fixes: Sequence[tuple[str, str]]) -> str:
+    """Run the commands as they were printed, and return what is wrong afterwards; "" for nothing."""
+    others = [app for app in site.apps if app.host != spot.app.host]
+    try:
+        for host, command in fixes:
+            remedies.run_fix(site.bed, host or spot.app.host, command, inventory=site.inventory)
+        site.find_apps()
+        site.forget()
+        assert all(app in site.apps for app in others), "containers of other hosts have restarted"
+        _until_healthy(site, "the fix", FIX_SECONDS)
+        site.bed.fab("check", inventory=site.inventory).ok()
+    except AssertionError as e:
+        return str(e)[:1500]
+    return ""
+
+
+def _until_healthy(site: Site, after: str, seconds: float = HEAL_SECONDS) -> None:
     with suppress(DeadlineExceeded):
-        wait_for(lambda: not truth.broken(site), HEAL_SECONDS, "a healthy fleet")
+        wait_for(lambda: not truth.broken(site), seconds, "a healthy fleet")
         return
     failed = [f"{trial.source}: {trial.command}" for trial in truth.broken(site)]
     assert not failed, f"after {after}: {failed}"
@@ -123,12 +152,13 @@ def row(one: Outcome) -> tuple[str, ...]:
         verdict if one.right else f"FALSE {verdict.upper()}",
         " ".join(one.checks) or "-",
         (one.named or "NO") if one.broken else "-",
+        "FAILS" if one.unfixed else "works" if one.fixes else "-",
         f"{one.report['seconds']:.0f}",
     )
 
 
 def table(outcomes: Sequence[Outcome]) -> str:
-    head = ("change", "kind", "where", "really broken", "verdict", "check", "cause named", "s")
+    head = ("change", "kind", "where", "really broken", "verdict", "check", "cause named", "fix", "s")
     rows = [head, *map(row, sorted(outcomes, key=lambda one: (not one.broken, one.fault.kind)))]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     broke = [one for one in outcomes if one.broken]
@@ -142,6 +172,8 @@ def table(outcomes: Sequence[Outcome]) -> str:
             f"{len(broke)} changes broke something, {len(outcomes) - len(broke)} nothing",
             f"false green: {sum(not one.red for one in wrong)}, false red: {sum(one.red for one in wrong)}",
             *(f"known limit: {one.fault.name}: {one.fault.limit}" for one in wrong if one.fault.limit),
+            f"fixes run: {sum(bool(one.fixes) for one in outcomes)}",
+            *(f"fix fails: {one.fault.name}: {one.fixes}: {one.unfixed}" for one in outcomes if one.unfixed),
             f"cause named: {len(named)} of {len(broke)} ({len(named) / max(len(broke), 1):.0%}),"
             f" {sum(one.named == 'difference' for one in named)} of them only as a difference",
         )

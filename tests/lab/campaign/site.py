@@ -74,7 +74,10 @@ class Site:
     def __init__(self, bed: Bed, inventory: Path, roles: Roles) -> None:
         self.bed, self.inventory, self.roles = bed, inventory, roles
         self.hosts = {host.name: str(host.address) for host in bed.hosts}
-        self.apps = [self._app(host, role) for host in self.hosts for role in roles]
+        self.find_apps()
+
+    def find_apps(self) -> None:
+        self.apps = [self._app(host, role) for host in self.hosts for role in self.roles]
 
     def _app(self, host: str, role: str) -> App:
         name = f"{role}-{host}"

@@ -1,0 +1,117 @@
+"""Faults of a routed fleet's hosts. Each printed fix is run, while the other hosts' clients keep working."""
+
+from __future__ import annotations
+
+import pytest
+from tests.lab import drill, policies, routed, swarms
+from tests.lab.bed import CHECKOUT
+from tests.lab.marks import CURRENT, long
+from tests.lab.remedies import find_commands, fix_as_printed, list_errors, read_check, run_fix
+from tests.lab.requests_by_name import requesting
+from tests.lab.routed import address, pings
+
+from overweave.lab import faults
+from overweave.lab.waiting import wait_for
+
+pytestmark = pytest.mark.lab
+FOLDER = "/var/lib/overweave/routed"
+ALWAYS = "--network overweave --restart always"
+POLICY = [{"to": {"label": "role=db"}, "allow": [{"from": {"name": "web"}, "ports": ["tcp/81"]}]}]
+IN_AN_EMERGENCY = "systemctl disable overweave-policy; systemctl restart docker"
+
+
+@pytest.fixture(scope="module")
+def fleet(tmp_path_factory):
+    with routed.hosts(tmp_path_factory.mktemp("remedies"), [CURRENT] * 3) as bed:
+        policies.deploy(bed, POLICY).ok()
+        swarms.run(bed, "host1", "db", f"{ALWAYS} --label role=db")
+        policies.serve(bed, "host1", "db")
+        swarms.run(bed, "host2", "web", ALWAYS)
+        yield bed
+
+
+@pytest.fixture
+def unharmed(fleet):
+    """The fleet with two containers on host3. No request from host2 to host1 may fail during the test."""
+    swarms.run(fleet, "host3", "t-db", f"{ALWAYS} --label role=db")
+    swarms.run(fleet, "host3", "t-stranger", ALWAYS)
+    with requesting(fleet, {"web": "host2"}, "db:81") as clients:
+        yield fleet
+        failures = clients.list_failures()
+    fleet.do("host3", "timeout 60 docker rm -f t-db t-stranger")
+    assert failures == []
+
+
+def reboot(bed, name):
+    """Reboot a host, and say whether its engine has started."""
+    host = bed.lab.host(name)
+    drill.off([host], hard=False)
+    faults.power_on(host, wait=False)
+    has_ended = "systemctl is-active -q docker || journalctl -b -u docker | grep -q 'Dependency failed'"
+    wait_for(
+        lambda: host.running and host.run(("sh", "-c", f"({has_ended}) && ss -Hltn | grep -q :22")).ok,
+        120,
+        "the boot",
+    )
+    return host.run(("systemctl", "is-active", "docker")).ok
+
+
+@pytest.mark.parametrize(
+    ("damage", "file", "starts"),
+    [
+        (": >", "config.json", False),
+        (": >", "agent.py", False),
+        ("rm", "policy.json", True),
+        *long((": >", "start.sh", False), (": >", "key", True), (": >", "policy.json", True)),
+    ],
+)
+def test_a_damaged_file_is_named_opens_nothing_at_a_boot_and_its_fix_works(unharmed, damage, file, starts):
+    bed = unharmed
+    bed.do("host3", f"{damage} {FOLDER}/{file}")
+    assert f"{FOLDER}/{file}" in bed.fab("doctor").out
+    assert reboot(bed, "host3") is starts
+    if starts:
+        assert not pings(bed, "host3", address(bed, "host3", "t-db"), "t-stranger")
+    report = read_check(bed)
+    assert [one for one in list_errors(report) if file in one["seen"]]
+    fix_as_printed(bed, report)
+
+
+@pytest.mark.long
+def test_docker_starts_in_an_emergency_as_the_manual_says(unharmed):
+    assert IN_AN_EMERGENCY in (CHECKOUT / "docs/policy.md").read_text()
+    unharmed.do("host3", f": > {FOLDER}/agent.py")
+    assert not reboot(unharmed, "host3")
+    unharmed.do("host3", f"{IN_AN_EMERGENCY}; docker exec t-db true")
+    fix_as_printed(unharmed, read_check(unharmed))
+    unharmed.do("host3", "systemctl is-enabled overweave-policy")
+
+
+def test_a_changed_address_is_the_one_cause_and_its_fix_works(unharmed):
+    bed, wanted = unharmed, unharmed.wanted()
+    lost = f"{routed.LAN}.99"
+    bed.do("host3", f"ip address add {lost}/24 dev eth0")
+    wanted["hosts"]["host3"]["advertise"] = lost
+    bed.deploy(inventory=bed.write("before.yml", wanted)).ok()
+    bed.do("host3", f"ip address del {lost}/24 dev eth0")
+    report = read_check(bed)
+    assert [(one["check"], one["host"]) for one in list_errors(report)] == [("addresses.changed", "host3")]
+    fix_as_printed(bed, report)
+
+
+def test_the_fix_for_a_clone_leaves_its_original_alone(unharmed):
+    bed = unharmed
+    bed.fab("remove-host", "host3", "--disconnect", "--yes").ok()
+    files = "var/lib/overweave var/lib/docker/* etc/systemd/system/overweave* etc/systemd/system/*/overweave*"
+    disk = bed.do("host1", f"cd /; tar cz --one-file-system {files} | base64")
+    bed.do("host3", "systemctl stop docker docker.socket; rm -rf /var/lib/docker/*")
+    assert bed.lab.host("host3").run(("sh", "-c", "base64 -d | tar xz -C /"), stdin=disk.encode()).ok
+    # Or it would be a replica of the database that does not listen.
+    bed.do("host3", "systemctl daemon-reload; systemctl start docker; docker rm -f db")
+
+    assert "is a clone" in bed.deploy("-H", "host2,host3", "--skip-unreachable").said
+    commands = find_commands(" ".join(bed.fab("add-host", "host3", "--yes").said.split()))
+    assert commands == ["fab remove-host host3 --disconnect", "fab add-host host3"]
+    for command in commands:
+        run_fix(bed, "", command)
+    bed.fab("check").ok()
