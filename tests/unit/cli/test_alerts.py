@@ -36,6 +36,10 @@ CASES = {
     "something else is down": ({'up{job="node",instance="b"}': "0x9"}, {5: ""}),
     "a monitor is removed": ({ROUNDS: "0+60x9 stale", VERDICT: "1x9 stale"}, {15: "", 30: ""}),
     "a port closes": ({CLOSED: "2x9 3x80"}, {11: "", 12: "PortClosed", 80: ""}),
+    "addresses run out": (
+        {f"overweave_addresses_used_ratio{MONITOR}": "0.5x9 0.9x20"},
+        {12: "", 16: "AddressesLow"},
+    ),
     "check is red": ({CHECKED: "1x9 0x4 1x9"}, {10: "CheckFailed", 12: "CheckFailed", 15: ""}),
     "check is locked out": ({CHECKED: "0x50", LOCKED: "1x50"}, {10: "", 31: "CheckLockedOut"}),
     "cron stops": ({RUNS: "0x90"}, {59: "", 61: "CheckStale"}),
