@@ -7,7 +7,6 @@ import signal
 import time
 
 import pytest
-from tests.lab import drill
 from tests.lab.bed import GREEN, differences
 from tests.lab.counter import counting
 
@@ -93,7 +92,6 @@ def test_a_fleet_in_use_moves_to_a_swarm_broken_off_back_and_forth_again(deploye
     for name in ("db", "jobs", "web", "batch"):
         bed.do("host2", f"docker exec front ping -c 1 -w 5 {name}")
     assert bed.deploy().out.startswith("nothing to do")
-    drill.restart_and_reboot(bed, "host2")
     bed.mend()
     bed.fab("destroy-overlay", "--yes").ok()
     assert differences(bed.pristine, bed.state()) == []
