@@ -198,7 +198,7 @@ def test_the_status_of_an_overlay(deployed):
     before = deployed.state()
     file = deployed.folder / "status.json"
     ran = deployed.fab("status", "--json", str(file)).ok()
-    *lines, network, verdict = (line.rstrip() for line in ran.out.splitlines())
+    *lines, network, addresses, verdict = (line.rstrip() for line in ran.out.splitlines())
     assert lines == [
         "host   engine            advertises   registered  sees    store",
         f"host1  20.10.5+dfsg1 up  {NET}.11  yes         2 of 2  consul:1.8.7 up",
@@ -208,6 +208,7 @@ def test_the_status_of_an_overlay(deployed):
         "gossip: whole",
     ]
     assert verdict == "healthy: nothing is down on 3 hosts"
+    assert addresses.startswith("addresses: ")
     assert re.fullmatch(r"network: overweave 10\.211\.0\.0/16 \(global, id [0-9a-f]{12}\)", network)
     found = load(file)
     assert (found["version"], found["kind"], found["healthy"]) == (1, "status", True)
