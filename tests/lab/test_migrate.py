@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import re
 import signal
 import time
+from functools import partial
 
 import pytest
+from tests.lab import drill
 from tests.lab.bed import GREEN, differences
 from tests.lab.counter import counting
 
@@ -92,6 +95,15 @@ def test_a_fleet_in_use_moves_to_a_swarm_broken_off_back_and_forth_again(deploye
     for name in ("db", "jobs", "web", "batch"):
         bed.do("host2", f"docker exec front ping -c 1 -w 5 {name}")
     assert bed.deploy().out.startswith("nothing to do")
+    fixes = re.findall(
+        r"`(docker network connect shop \S+(host\d))`", " ".join((forth.out + forth.err).split())
+    )
+    assert {host for _, host in fixes} == USERS.keys()
+    for command, host in dict(fixes).items():
+        bed.do(host, command)
+        bed.undo.append(partial(bed.do, host, command.replace("connect", "disconnect")))
+    assert bed.deploy().out.startswith("nothing to do")
+    drill.restart_and_reboot(bed, "host2")
     bed.mend()
     bed.fab("destroy-overlay", "--yes").ok()
     assert differences(bed.pristine, bed.state()) == []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from ipaddress import IPv4Network
 from itertools import islice
@@ -10,9 +11,12 @@ from overweave.backends.choice import no_swarm
 from overweave.backends.cluster_store import placement
 from overweave.backends.cluster_store.preflight import store
 from overweave.backends.swarm.preflight.swarm import ignored_settings
+from overweave.core.engine_versions import version
 from overweave.core.findings import Finding, error, warning
+from overweave.core.grouping import grouped
 from overweave.core.model import ENCRYPTED, ETCD
 from overweave.core.names import SWARM_NAMES, fits_swarm
+from overweave.overlay import anchor
 from overweave.overlay.free_subnets import swarm_pool
 from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
 from overweave.remote.facts.engine import Engine
@@ -27,7 +31,8 @@ from .turn import Site
 def findings(site: Site) -> list[Finding]:
     """Errors prevent the migration. A warning says what a network loses in a swarm."""
     outsiders = [*store.elsewhere(site.facts), *store.others(site.facts, site.nodes)]
-    return [*outsiders, *_hosts(site), *_networks(site), *_containers(site), *_addresses(site)]
+    found = [*outsiders, *_hosts(site), *_networks(site), *_containers(site), *_addresses(site)]
+    return [*found, *_check_lone_containers(site)]
 
 
 def pool(site: Site) -> str:
@@ -143,6 +148,30 @@ def _containers(site: Site) -> Iterator[Finding]:
                     f"container {wired.name} was created with the id of network {name} instead of its name",
                     matters="the network gets another id in the swarm",
                     fix=f"create the container again with --network {name}",
+                    host=host,
+                )
+
+
+def _check_lone_containers(site: Site) -> Iterator[Finding]:
+    """Warn of containers that `docker restart` may leave stopped once their host is in the swarm.
+
+    A node removes its copy of an overlay when the last container leaves, and old engines let that overtake
+    the container's next start (docker/for-linux#888; seen on 20.10.5, not on 20.10.24). An anchor prevents
+    it, but also keeps the network's owner from removing the network, so the owner decides.
+    """
+    for host, engine in site.facts.engines.items():
+        if version(engine.version) >= (20, 10, 24):
+            continue
+        running = (one for one in site.records[host].containers.values() if one.running)
+        by_network = grouped((network, one.name) for one in running for network in one.seats)
+        for network, names in sorted(by_network.items()):
+            if len(names) == 1 and network != site.fleet.network.name:
+                connect = shlex.join(("docker", "network", "connect", network, anchor.name(site.fleet, host)))
+                yield warning(
+                    "move.restart",
+                    f"container {names[0]} is the only one of this host on network {network}",
+                    matters='in a swarm of this Docker version, a restart can fail with "network not found"',
+                    fix=f"after the move, upgrade Docker, or run `{connect}` on the host",
                     host=host,
                 )
 
