@@ -18,6 +18,15 @@ FOLDER = "/var/lib/overweave/routed"
 ALWAYS = "--network overweave --restart always"
 POLICY = [{"to": {"label": "role=db"}, "allow": [{"from": {"name": "web"}, "ports": ["tcp/81"]}]}]
 IN_AN_EMERGENCY = "systemctl disable overweave-policy; systemctl restart docker"
+# Lab hosts reach no mirror, so the package is put into a repository on the host before it is removed.
+REMOVE_NFT = """\
+mkdir -p /opt/nft/DEBIAN; cd /opt; cp --parents /usr/sbin/nft nft
+dpkg -s nftables | grep -E '^(Package|Version|Architecture|Maintainer|Description):' > nft/DEBIAN/control
+dpkg-deb -b nft
+(dpkg-deb -f nft.deb; stat --printf 'Filename: ./%n\\nSize: %s\\n' nft.deb) > Packages
+echo "SHA256: $(sha256sum nft.deb | cut -c -64)" >> Packages
+dpkg --remove nftables
+"""
 
 
 @pytest.fixture(scope="module")
@@ -87,16 +96,32 @@ def test_docker_starts_in_an_emergency_as_the_manual_says(unharmed):
     unharmed.do("host3", "systemctl is-enabled overweave-policy")
 
 
+@pytest.mark.long
+def test_host_without_nft_keeps_docker_down_until_the_fix_installs_it(unharmed):
+    bed = unharmed
+    bed.do("host3", REMOVE_NFT)
+    assert not reboot(bed, "host3")
+    without_mirror = bed.deploy()
+    assert without_mirror.status != 0
+    assert "nftables" in without_mirror.said
+    bed.do("host3", "echo 'deb [trusted=yes] file:/opt ./' >> /etc/apt/sources.list")
+    fix_as_printed(bed, read_check(bed))
+
+
 def test_a_changed_address_is_the_one_cause_and_its_fix_works(unharmed):
     bed, wanted = unharmed, unharmed.wanted()
     lost = f"{routed.LAN}.99"
-    bed.do("host3", f"ip address add {lost}/24 dev eth0")
+    bed.do("host3", f"ip address add {lost}/24 dev eth0; ip route add {routed.LAN}.0/25 dev eth0 src {lost}")
+    bed.do("host1", f"iptables -I INPUT -s {bed.lab.host('host2').address} -j ACCEPT")
+    bed.do("host1", f"iptables -A INPUT -s {routed.LAN}.0/24 -p udp -j DROP")
     wanted["hosts"]["host3"]["advertise"] = lost
-    bed.deploy(inventory=bed.write("before.yml", wanted)).ok()
+    bed.deploy("--open-firewall", inventory=bed.write("before.yml", wanted)).ok()
+    assert lost in bed.do("host1", "iptables -S")
     bed.do("host3", f"ip address del {lost}/24 dev eth0")
     report = read_check(bed)
     assert [(one["check"], one["host"]) for one in list_errors(report)] == [("addresses.changed", "host3")]
     fix_as_printed(bed, report)
+    assert lost not in bed.do("host1", "iptables -S")
 
 
 def test_the_fix_for_a_clone_leaves_its_original_alone(unharmed):

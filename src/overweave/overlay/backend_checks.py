@@ -93,6 +93,10 @@ class Checks:
         """The backend's conditions of templates/advisories.txt that hold for this fleet."""
         return frozenset()
 
+    def knows_all_members(self, facts: FleetFacts) -> bool:
+        """Whether these facts list every member of the network, also those that are not named."""
+        return bool(facts.led_swarm or facts.led_store)
+
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
         """Engines of the overlay that are on none of the hosts given."""
         return ()

@@ -64,6 +64,11 @@ class RoutedChecks(Checks):
     def vnis(self, facts: FleetFacts) -> Vnis:
         return Vnis(other_port="give the network another port: `routed: {port: 8473}` in the inventory")
 
+    def knows_all_members(self, facts: FleetFacts) -> bool:
+        # An overlay beside the routed network shares the firewall's rules, and may have other hosts.
+        has_overlay = any(host.member.there or host.uses_store for host in facts.hosts.values())
+        return not has_overlay and slices.newest(facts.fleet, facts.hosts) is not None
+
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
         return [member.name for member in slices.unnamed(facts)]
 

@@ -62,7 +62,7 @@ class Needs:
     def has_unnamed_hosts(self) -> bool:
         """Whether the overlay has more hosts than this run knows, or may have."""
         facts, backend = self.facts, backend_of(self.facts.fleet)
-        if not (facts.led_swarm or facts.led_store):
+        if not backend.checks.knows_all_members(facts):
             return any(backend.is_member(facts.hosts[name]) for name in facts.fleet.names)
         return bool(backend.checks.unnamed_engines(facts) or (facts.fleet.tunnel and unnamed_peers(facts)))
 
