@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import argparse
+import shlex
 import sys
 import tempfile
 import time
@@ -69,6 +70,19 @@ def on(hosts: Sequence[LabHost]) -> None:
     """Boot hosts; returns when their engines are active."""
     with ThreadPoolExecutor(len(hosts)) as pool:
         list(pool.map(faults.power_on, hosts))
+
+
+def add_address(bed: Bed, name: str, address: str) -> None:
+    """Give a host a second address, from which it sends, also after a reboot and until the test ends."""
+    unit, subnet = "/etc/systemd/system/second-address.service", f"{address.rpartition('.')[0]}.0/25"
+    lines = (
+        "[Unit]\nAfter=network-online.target\nBefore=docker.service overweave-address.service",
+        f"[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=ip address add {address}/32 dev eth0",
+        f"ExecStart=ip route replace {subnet} dev eth0 src {address}",
+        f"ExecStop=ip address del {address}/32 dev eth0\n[Install]\nWantedBy=multi-user.target",
+    )
+    bed.do(name, f"printf '%s\\n' {shlex.join(lines)} > {unit}; systemctl enable --now second-address")
+    bed.undo.append(lambda: bed.do(name, f"systemctl disable --now second-address; rm {unit}"))
 
 
 def restart_and_reboot(bed: Bed, rebooted: str, *words: str) -> None:

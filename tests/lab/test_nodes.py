@@ -6,6 +6,7 @@ import signal
 from functools import partial
 
 import pytest
+from tests.lab import drill
 from tests.lab.bed import GREEN
 from tests.lab.marks import on_both
 from tests.lab.swarms import remove_ingress
@@ -76,11 +77,10 @@ def move_to_another_address(bed):
     and is brought back."""
     image, wanted = bed.wanted()["images"]["probe"], bed.wanted()
     bed.do("host1", "docker node update --label-add disk=ssd host2")
-    on_it = "--network overweave --network-alias web --ip 10.211.7.7"
+    on_it = "--restart always --network overweave --network-alias web --ip 10.211.7.7"
     bed.do("host2", f"docker run -d --name app-host2 {on_it} {image} sleep 9999")
     before = bed.living("host2")
-    bed.do("host2", f"ip address add {AT}.22/32 dev eth0; ip route replace {AT}.0/25 dev eth0 src {AT}.22")
-    bed.undo.append(lambda: bed.do("host2", f"ip address del {AT}.22/32 dev eth0"))
+    drill.add_address(bed, "host2", f"{AT}.22")
     bed.undo.append(partial(bed.write, bed.inventory.name, bed.wanted()))
     wanted["hosts"]["host2"]["advertise"] = f"{AT}.22"
     bed.write(bed.inventory.name, wanted)
@@ -97,4 +97,5 @@ def move_to_another_address(bed):
     assert "host2: the engine has left the swarm" in bed.fab("repair", "--yes").ok().out
     assert "10.211.7.7/16" in bed.do("host2", "docker exec app-host2 ip address")
     assert bed.living("host2") == before
+    drill.restart_and_reboot(bed, "host2")
     bed.do("host2", "docker rm -f app-host2")

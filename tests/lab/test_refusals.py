@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 import pytest
+from tests.lab import drill, swarms
 from tests.lab.bed import DROP_IN, GREEN, NET, NOTHING_TO_DO, differences
 from tests.lab.marks import long
 
@@ -633,6 +634,9 @@ def test_a_network_with_other_attributes_and_its_replacement(deployed):
     assert deployed.do(
         "host3", "docker network inspect -f '{{(index .IPAM.Config 0).Subnet}}' overweave"
     ) == ("10.212.0.0/16\n")
+    swarms.run(deployed, "host2", "web", "--network overweave --restart always")
+    deployed.undo.append(lambda: deployed.do("host2", "docker rm -f web"))
+    drill.restart_and_reboot(deployed, "host2")
 
 
 @pytest.mark.long

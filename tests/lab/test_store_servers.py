@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
+from tests.lab import drill
 from tests.lab.bed import NOTHING_TO_DO, SLOT, bed_of, differences, fresh, load
 from tests.lab.counter import counting
 from tests.lab.store_drill import join
@@ -210,6 +211,7 @@ def test_another_host_carries_a_server_and_its_old_host_an_agent(grown):
     assert "raft" not in grown.do("host2", "ls /var/lib/docker/volumes/overweave-consul/_data")
     assert grown.living(*NAMES) == before
     assert grown.deploy().ok().out == NOTHING_TO_DO
+    drill.restart_and_reboot(grown, "host4")
 
 
 def test_a_version_too_far_is_refused_and_an_image_that_does_not_run_taken_back(grown):
