@@ -27,7 +27,10 @@ MAX_COUNTED_POOL = 1024
 
 
 class MeshPort(NamedTuple):
-    """``tasks`` are addresses on the ingress network. ``is_held``: the host listens at this TCP port."""
+    """A port that a service publishes in the routing mesh.
+
+    ``tasks`` are addresses on the ingress network. ``is_held``: the host listens at this TCP port.
+    """
 
     service: str
     number: int
@@ -42,8 +45,11 @@ class PoolUse(NamedTuple):
 
 
 class HostSurvey(NamedTuple):
-    """``unstarted`` are containers with the engine's error. ``skipped`` are parts that the engine did not
-    answer for, each with the reason."""
+    """What `check` needs to know of a host, besides its running containers.
+
+    ``unstarted`` are containers with the engine's error. ``skipped`` are parts that the engine did not
+    answer for, each with the reason.
+    """
 
     mesh: tuple[MeshPort, ...] = ()
     unstarted: tuple[tuple[str, str], ...] = ()
@@ -60,8 +66,11 @@ class HostSurveyor:
         self._cache: dict[str, tuple[float, Any]] = {}
 
     def survey(self, networks: Mapping[str, Any], running: Collection[str]) -> HostSurvey:
-        """``networks`` are the engine's descriptions of those that span the fleet, by id. ``running`` has
-        the ids and the names of their containers."""
+        """Ask the engine for the host's survey.
+
+        ``networks`` are the engine's descriptions of those that span the fleet, by id. ``running`` has
+        the ids and the names of their containers.
+        """
         now, skipped = time.monotonic(), []
         self._cache = {path: entry for path, entry in self._cache.items() if entry[0] > now}
 

@@ -64,8 +64,11 @@ class Container(NamedTuple):
 
 
 class Survey(NamedTuple):
-    """``skipped`` are containers that are not probed, each with the reason. ``expected`` is None on a host
-    without a policy."""
+    """What there is to probe on one host.
+
+    ``skipped`` are containers that are not probed, each with the reason. ``expected`` is None on a host
+    without a policy.
+    """
 
     containers: tuple[Container, ...] = ()
     skipped: tuple[tuple[str, str], ...] = ()

@@ -12,7 +12,7 @@ from overweave.remote.facts.fleet import FleetFacts
 
 @frozen
 class AddressUse:
-    """``host`` is the one whose slice the pool is; "" for a pool of all hosts."""
+    """How much of an address pool is in use. ``host`` owns the slice; it is "" for a pool of all hosts."""
 
     network: str
     host: str

@@ -71,7 +71,7 @@ def of_accepted(accepted: Accepted) -> Entry:
     return _entry(ACCEPTED, ": ".join(filter(None, (accepted.rule.finding, why))), _first(lines))
 
 
-def of_proof(network: str, problems: Sequence[str]) -> Entry:
+def make_proof_entry(network: str, problems: Sequence[str]) -> Entry:
     lines = [*_first(problems), ("more", "`fab validate-overlay` shows all pairs")]
     return _entry(FAILED, f"proof between the anchors on {network}", lines)
 
@@ -93,5 +93,5 @@ def failed(result: Verdict, most: int) -> tuple[list[Entry], int]:
     shown, left = split(result.failures, most)
     entries = [*map(of_failure, shown)]
     if (proof := result.proof) and proof.failed:
-        entries.append(of_proof(proof.network, [problem for _, problem in proof_problems(proof)]))
+        entries.append(make_proof_entry(proof.network, [problem for _, problem in proof_problems(proof)]))
     return entries, len(left)

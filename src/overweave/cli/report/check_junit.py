@@ -70,7 +70,9 @@ def _proof(result: Verdict) -> Iterator[Case]:
     problems = grouped(check_entries.proof_problems(proof)) if proof else {}
     for host in result.hosts:
         entries = (
-            [check_entries.of_proof(proof.network, problems[host])] if proof and host in problems else []
+            [check_entries.make_proof_entry(proof.network, problems[host])]
+            if proof and host in problems
+            else []
         )
         yield host, entries, "" if proof and host in proof.hosts else NOT_MEASURED
 

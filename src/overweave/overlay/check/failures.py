@@ -84,7 +84,10 @@ class Failure:
 
 
 def subjects(result: Result) -> Iterator[Subject]:
-    """None for a hole or a service: these are in the tables of a host, where most probes may still pass."""
+    """Yield what a failed probe may be blamed on.
+
+    A hole or a service yields nothing: these are in the tables of a host, where most probes may still pass.
+    """
     if result.check in (FORBIDDEN, *OF_SERVICES):
         return
     ends = {FROM: (result.source_host, result.source), TO: (result.target_host, result.target)}

@@ -42,7 +42,7 @@ from .failures import NO_BALANCER, Failure, failures, with_cause
 from .last_hop import last_hops
 from .probes import Probed, probe
 from .reach import named_hosts, reach
-from .verdict import Verdict, accept, of_doctor, of_probes, of_proof
+from .verdict import Verdict, accept, list_proof_findings, of_doctor, of_probes
 
 CHOICE = Choice(names=(*OVERLAY_ONLY.names, ISOLATION))
 """The underlay is measured only if a pair is red."""
@@ -59,7 +59,7 @@ def check(session: Session) -> Verdict:
     missing = session.not_asked or NotAsked(session.fleet.names)
     found = of_doctor(f.finding for f in with_silent(checkup.faults, missing, session.fleet.control_plane))
     proof = _prove(session, live.facts)
-    found += of_proof(proof, found) if isinstance(proof, Matrix) else [proof]
+    found += list_proof_findings(proof, found) if isinstance(proof, Matrix) else [proof]
     findings, accepted = accept(
         session.fleet.check.accept, sorted((*found, *notes), key=rank), probed.results
     )

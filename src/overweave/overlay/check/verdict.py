@@ -137,7 +137,7 @@ def of_doctor(findings: Iterable[Finding]) -> list[Finding]:
     return [replace(f, severity=Severity.WARNING) if f.check == DRAINED else f for f in findings]
 
 
-def of_proof(proof: Matrix, known: Sequence[Finding]) -> list[Finding]:
+def list_proof_findings(proof: Matrix, known: Sequence[Finding]) -> list[Finding]:
     """The causes of red pairs that doctor has not found. The proof sees only symptoms, so it would guess at
     pairs whose path doctor knows to be cut."""
     seen = {(finding.check, finding.host) for one in known for finding in (one, *one.effects)}
