@@ -96,12 +96,12 @@ def test_a_fleet_in_use_moves_to_a_swarm_broken_off_back_and_forth_again(deploye
         bed.do("host2", f"docker exec front ping -c 1 -w 5 {name}")
     assert bed.deploy().out.startswith("nothing to do")
     fixes = re.findall(
-        r"`(docker network connect shop \S+(host\d))`", " ".join((forth.out + forth.err).split())
+        r"`(docker run -d --name keep-shop-(host\d) .*?)`", " ".join((forth.out + forth.err).split())
     )
     assert {host for _, host in fixes} == USERS.keys()
     for command, host in dict(fixes).items():
         bed.do(host, command)
-        bed.undo.append(partial(bed.do, host, command.replace("connect", "disconnect")))
+        bed.undo.append(partial(bed.do, host, f"docker rm -f keep-shop-{host}"))
     assert bed.deploy().out.startswith("nothing to do")
     drill.restart_and_reboot(bed, "host2")
     bed.mend()

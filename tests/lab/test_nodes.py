@@ -25,7 +25,7 @@ def begun(clean):
     for number, host in enumerate(clean.hosts, 1):
         clean.do(host.name, f"ip address add {AT}.1{number}/24 dev eth0")
         clean.undo.append(
-            lambda host=host, number=number: clean.do(host.name, f"ip address del {AT}.1{number}/24 dev eth0")
+            lambda host=host, number=number: clean.do(host.name, f"ip address flush to {AT}.1{number}/32")
         )
         leave = "docker swarm leave --force || :; docker network rm docker_gwbridge || :"
         clean.undo.append(lambda host=host, leave=leave: clean.do(host.name, leave))

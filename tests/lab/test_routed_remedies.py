@@ -108,7 +108,7 @@ def test_host_without_nft_keeps_docker_down_until_the_fix_installs_it(unharmed):
     fix_as_printed(bed, read_check(bed))
 
 
-def test_a_changed_address_is_the_one_cause_and_its_fix_works(unharmed):
+def test_changed_address_is_named_and_its_fix_closes_the_firewall_to_the_old_one(unharmed):
     bed, wanted = unharmed, unharmed.wanted()
     lost = f"{routed.LAN}.99"
     bed.do("host3", f"ip address add {lost}/24 dev eth0; ip route add {routed.LAN}.0/25 dev eth0 src {lost}")
@@ -119,7 +119,10 @@ def test_a_changed_address_is_the_one_cause_and_its_fix_works(unharmed):
     assert lost in bed.do("host1", "iptables -S")
     bed.do("host3", f"ip address del {lost}/24 dev eth0")
     report = read_check(bed)
-    assert [(one["check"], one["host"]) for one in list_errors(report)] == [("addresses.changed", "host3")]
+    assert [(one["check"], one["host"]) for one in list_errors(report)] == [
+        ("addresses.changed", "host3"),
+        ("firewall.input", "host1"),
+    ]
     fix_as_printed(bed, report)
     assert lost not in bed.do("host1", "iptables -S")
 

@@ -15,9 +15,10 @@ from overweave.core.engine_versions import version
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import grouped
 from overweave.core.model import ENCRYPTED, ETCD
-from overweave.core.names import SWARM_NAMES, fits_swarm
-from overweave.overlay import anchor
+from overweave.core.names import SWARM_NAMES, container_name, fits_swarm
+from overweave.overlay.anchor import FOREVER
 from overweave.overlay.free_subnets import swarm_pool
+from overweave.overlay.images import probe_image
 from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.host import HostFacts
@@ -156,8 +157,8 @@ def _check_lone_containers(site: Site) -> Iterator[Finding]:
     """Warn of containers that `docker restart` may leave stopped once their host is in the swarm.
 
     A node removes its copy of an overlay when the last container leaves, and old engines let that overtake
-    the container's next start (docker/for-linux#888; seen on 20.10.5, not on 20.10.24). An anchor prevents
-    it, but also keeps the network's owner from removing the network, so the owner decides.
+    the container's next start (docker/for-linux#888; seen on 20.10.5, not on 20.10.24). A second container
+    prevents it, but also keeps the network's owner from removing the network, so the owner decides.
     """
     for host, engine in site.facts.engines.items():
         if version(engine.version) >= (20, 10, 24):
@@ -166,12 +167,15 @@ def _check_lone_containers(site: Site) -> Iterator[Finding]:
         by_network = grouped((network, one.name) for one in running for network in one.seats)
         for network, names in sorted(by_network.items()):
             if len(names) == 1 and network != site.fleet.network.name:
-                connect = shlex.join(("docker", "network", "connect", network, anchor.name(site.fleet, host)))
+                options = ("--restart", "always", "--stop-signal", "KILL", "--entrypoint", "sleep")
+                program = (probe_image(site.fleet, site.host(host)), str(FOREVER))
+                named = ("--name", container_name(f"keep-{network}", host), "--network", network)
+                command = shlex.join(("docker", "run", "-d", *named, *options, *program))
                 yield warning(
                     "move.restart",
                     f"container {names[0]} is the only one of this host on network {network}",
                     matters='in a swarm of this Docker version, a restart can fail with "network not found"',
-                    fix=f"after the move, upgrade Docker, or run `{connect}` on the host",
+                    fix=f"after the move, upgrade Docker, or run `{command}` on the host",
                     host=host,
                 )
 
