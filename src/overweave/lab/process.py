@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from .shell import ENVIRONMENT
+from .waiting import wait_for
 
 # Standard input is the lab's lock: `lab.down` waits for it until this process is recorded.
 START = """\
@@ -31,7 +32,7 @@ def start(
     lock: int,
     environment: Mapping[str, str] = ENVIRONMENT,
 ) -> None:
-    """Start a program in its own session, and return at once.
+    """Start a program in its own session, and return as soon as it is recorded.
 
     The file ``record`` gets its pid and start time, and ``log`` its output. ``lock`` is held until the record
     is written, even if this process is killed meanwhile.
@@ -46,6 +47,8 @@ def start(
             env=environment,
             check=True,
         )
+    # Without the record, a rollback would not find the process, and it would go on to boot a host.
+    wait_for(record.exists, 30, f"the record {record} of a new process")
 
 
 def living(record: Path) -> int:

@@ -19,8 +19,6 @@ from overweave.lab.waiting import wait_for
 def started(tmp_path, *words):
     with locked(tmp_path / "lock", keep=True) as lock:
         process.start(tmp_path / "record", words, log=tmp_path / "log", lock=lock)
-    # The lock was held until the record was written, so taking it again waits for that.
-    with locked(tmp_path / "lock"):
         return process.living(tmp_path / "record")
 
 
