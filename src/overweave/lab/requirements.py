@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
+import platform
 import shutil
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 from overweave.core.errors import LabUnavailable
 
@@ -42,6 +44,37 @@ FEATURES: Mapping[str, str] = {
 behind."""
 
 
+CAPABILITIES: Mapping[str, int] = {"CAP_NET_ADMIN": 12, "CAP_SYS_ADMIN": 21}
+"""Those that root usually lacks in a container, with their bits."""
+LEAVE_CONTAINER = "run the command on a real or virtual machine, or in a container with --privileged"
+
+
+class Privilege(NamedTuple):
+    """Something that network namespaces need and that no package supplies."""
+
+    name: str
+    remedy: str
+
+
+def find_missing_privilege() -> Privilege | None:
+    """Return what keeps this process from creating network namespaces, if anything does."""
+    if platform.system() != "Linux":
+        return Privilege("a Linux kernel", "run the command in a virtual machine with Debian")
+    if os.geteuid() != 0:
+        return Privilege("root's rights", "run the command as root")
+    effective = int(Path("/proc/self/status").read_text().partition("CapEff:")[2].split()[0], 16)
+    if missing := [name for name, bit in CAPABILITIES.items() if not effective >> bit & 1]:
+        return Privilege(" and ".join(missing), LEAVE_CONTAINER)
+    # seccomp or AppArmor may forbid what the capabilities allow.
+    if shutil.which("unshare") and not _works("true"):
+        return Privilege("the permission to create namespaces", LEAVE_CONTAINER)
+    return None
+
+
+def list_missing_features() -> list[str]:
+    return [name for name, test in FEATURES.items() if not _works(test)]
+
+
 def check(*, building: bool) -> None:
     """Raises `LabUnavailable` with everything that this machine lacks.
 
@@ -52,7 +85,9 @@ def check(*, building: bool) -> None:
     if building and not DEBIAN_KEYS.exists():
         packages.append("debian-archive-keyring")
     root = os.geteuid() == 0
-    features = [] if packages or not root else [name for name, test in FEATURES.items() if not _works(test)]
+    if root and (missing := find_missing_privilege()):
+        raise LabUnavailable(f"this machine can't run a lab: it lacks {missing.name}", hint=missing.remedy)
+    features = [] if packages or not root else list_missing_features()
     if not root or packages or features:
         raise explain(root=root, packages=packages, features=features)
 
