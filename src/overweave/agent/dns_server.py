@@ -60,7 +60,7 @@ def parse_question(message: bytes) -> Question | None:
     while at < limit and 0 < message[at] < 64:
         at += 1 + message[at]
     end = at + 5
-    if end > size or message[at] or message[at + 3 : end] != CLASS_IN:
+    if at >= limit or end > size or message[at] or message[at + 3 : end] != CLASS_IN:
         return None
     room = PLAIN_BYTES
     if message[end : end + 3] == bytes((0, 0, OPT)):
