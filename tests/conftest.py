@@ -13,10 +13,9 @@ sys.path.insert(0, str(Path(__file__).parents[1]))
 os.environ["HYPOTHESIS_NO_PLUGINS"] = "1"
 
 from hypothesis import HealthCheck, settings
-from tests.finalizers import _ignore_finalizers_without_stack  # noqa: F401
-from tests.order import pytest_collection_modifyitems, pytest_xdist_make_scheduler  # noqa: F401
-from tests.quick import pytest_itemcollected  # noqa: F401
-from tests.second_try import pytest_addoption, pytest_configure  # noqa: F401
+from tests.harness.finalizers import _ignore_finalizers_without_stack  # noqa: F401
+
+pytest_plugins = ["tests.harness.order", "tests.harness.second_try", "tests.harness.tiers"]
 
 # A shell starts what it puts in the background with Ctrl-C ignored, and everything that pytest starts would
 # inherit that: tests that send one would wait for ever.

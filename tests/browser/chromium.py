@@ -1,8 +1,10 @@
-"""A real browser without a window: Debian's Chromium, which `scripts/setup --for-tests` installs."""
+"""A real browser without a window: Debian's Chromium, which `scripts/test` installs."""
 
 from __future__ import annotations
 
 import json
+import os
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -11,7 +13,8 @@ from selenium.webdriver import Chrome, ChromeOptions, ChromeService
 
 FLAGS = (
     "--headless=new",
-    "--no-sandbox",
+    # As root, Chromium does not start with its sandbox.
+    *(["--no-sandbox"] if os.geteuid() == 0 else []),
     "--disable-gpu",
     "--disable-quic",
     "--disable-dev-shm-usage",
@@ -30,11 +33,11 @@ def chromium(folder: Path, size: str = "1440,1000", *more: str) -> Iterator[Chro
     Programs are named by their paths: Selenium would look for others on the network.
     """
     options = ChromeOptions()
-    options.binary_location = "/usr/bin/chromium"
+    options.binary_location = shutil.which("chromium")
     for flag in (*FLAGS, f"--window-size={size}", f"--user-data-dir={folder / 'profile'}", *more):
         options.add_argument(flag)
     options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
-    browser = Chrome(options=options, service=ChromeService("/usr/bin/chromedriver"))
+    browser = Chrome(options=options, service=ChromeService(shutil.which("chromedriver")))
     try:
         yield browser
     finally:

@@ -7,6 +7,7 @@ import uuid
 from base64 import b64encode
 
 import pytest
+from tests.contract.fakes import FakeStore
 
 from overweave.core.command import Secret
 from overweave.core.errors import StoreError
@@ -78,10 +79,17 @@ def test_a_token_is_known_once_it_was_granted_something_and_a_new_one_takes_its_
     assert not store.admits(one)
 
 
-def test_the_gossip_takes_another_key(store):
-    key = Secret(b64encode(bytes(range(32))).decode())
-    for _ in range(2):
-        store.gossip_with(key)
+def list_gossip_keys(store):
+    if isinstance(store, FakeStore):
+        return {store.key.reveal()}
+    return {key for ring in store._json("get", "/v1/operator/keyring") for key in ring["Keys"]}
+
+
+def test_new_gossip_key_replaces_the_old_one(store):
+    first, second = (b64encode(bytes([number]) * 32).decode() for number in (1, 2))
+    for key in (first, first, second):
+        store.gossip_with(Secret(key))
+        assert list_gossip_keys(store) == {key}
 
 
 def test_an_agent_that_nobody_knows_can_not_be_taken_out(store):

@@ -15,6 +15,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -36,7 +37,9 @@ from overweave.remote.facts.credentials import OPERATOR
 
 
 def _lock(name: str) -> int:
-    folder = Path(f"/run/lock/overweave-tests-{os.getuid()}")
+    # Only root runs labs. Other users merely import this, on machines that may have no /run/lock.
+    parent = "/run/lock" if os.access("/run/lock", os.W_OK) else tempfile.gettempdir()
+    folder = Path(parent, f"overweave-tests-{os.getuid()}")
     folder.mkdir(mode=0o700, exist_ok=True)
     return os.open(folder / name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
 

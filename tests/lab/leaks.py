@@ -1,4 +1,4 @@
-"""Breaks the rules, routes, interface and firewall of host2, and captures what leaves by its eth0."""
+"""Flushes the firewall of host2, routes it past its tunnel, and captures what leaves by its eth0."""
 
 from __future__ import annotations
 
@@ -8,26 +8,6 @@ from overweave.lab.waiting import wait_for
 
 FOLDER = "/etc/overweave/tunnel"
 TUNNEL = "overweave-tunnel"
-# A VPN's default route. It leads to another lab host, which is all the outside that there is.
-RULE = "ip route replace default via $router table 52; ip rule add pref 7 lookup 52"
-NO_RULES = "while ip rule delete table 4789 2> /dev/null; do :; done"
-MARK = (
-    "nft 'add table ip vpn; add chain ip vpn out { type route hook output priority 0; };"
-    " add rule ip vpn out udp dport { 4789, 7946 } meta mark set 7'"
-)
-BREAKS = {
-    "a rule before the tunnel's": RULE,
-    "a rule for marks of the firewall": f"{RULE.replace('lookup', 'fwmark 7 lookup')}; {MARK}",
-    "flushed routes": "ip route flush table 4789; ip route flush dev overweave0",
-    "a foreign route in the tunnel's table": "ip route replace $peer via $router dev eth0 onlink table 4789",
-    "deleted rules, and a route to the peer": f"{NO_RULES}; ip route replace $peer via $router",
-    "the interface down": "ip link set overweave0 down; ip route flush table 4789",
-    "the interface deleted": f"ip link delete overweave0; {NO_RULES}",
-    "flushed IPsec policies, and a rule": f"ip xfrm policy flush; {RULE}",
-    "a flushed ruleset, and a rule": f"nft flush ruleset; {RULE}",
-    "a restart of nftables, and a rule": f"systemctl restart nftables; {RULE}",
-}
-"""Without the guard, each sends the overlay in clear, however it got into the tunnel."""
 
 # It holds the locks of the two programs that would repair it, so the moment before they do that lasts.
 TRY = """\
@@ -41,7 +21,10 @@ until grep -qs listening /tmp/captured; do sleep 0.05; done
 (
   flock 8
   flock 9
-  {broken}
+  nft flush ruleset
+  # A VPN's default route. It leads to another lab host, which is all the outside that there is.
+  ip route replace default via $router table 52
+  ip rule add pref 7 lookup 52
   docker exec {container} ping -c 2 -i 0.2 -W 1 $inner || :
   for ns in /var/run/docker/netns/1-*; do nsenter --net=$ns ip neighbour; done > /tmp/neighbours || :
   timeout 0.5 bash -c ": > /dev/tcp/$peer/7946" || :
@@ -51,9 +34,7 @@ until grep -qs listening /tmp/captured; do sleep 0.05; done
   kill $capture
   while ip rule delete pref 7; do :; done
   ip route flush table 52 || :
-  ip route delete $peer via $router || :
   ip route delete default
-  nft delete table ip vpn || :
 ) 8> /run/overweave-routes.write 9> {lock} > /dev/null 2>&1
 cat /tmp/captured /tmp/neighbours
 """
@@ -79,7 +60,7 @@ def ping(bed):
     return f"timeout 90 sh -c 'until {once}; do sleep 0.1; done'"
 
 
-def leaked(bed, broken, *, guarded=True):
+def leaked(bed, *, guarded=True):
     """The overlay's packets that left host2 in clear while it was broken. Afterwards it works again."""
     inner = inner_address(bed, "host1")
     script = TRY.format(
@@ -87,7 +68,6 @@ def leaked(bed, broken, *, guarded=True):
         router=bed.lab.host("host3").address,
         inner=inner,
         container=anchor("host2"),
-        broken=broken,
         lock="/run/overweave-guard/lock" if guarded else "/dev/null",
     )
     captured = ""

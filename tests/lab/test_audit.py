@@ -9,7 +9,7 @@ import stat
 
 import pytest
 from tests.lab.bed import NET, load
-from tests.lab.marks import CURRENT, on_both, on_current
+from tests.lab.marks import CURRENT, on_current
 
 from overweave.lab.recipe import SUDO_PASSWORD
 
@@ -30,7 +30,7 @@ def entries(bed, name):
     return [json.loads(line) for line in bed.do(name, f"cat {LOG}").splitlines()]
 
 
-@on_both
+@on_current
 def test_a_deployment_stands_in_the_log_of_each_host(fresh, tmp_path):
     """Through sudo, too, it knows from where."""
     inventory = fresh.wanted()

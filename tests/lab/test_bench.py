@@ -6,7 +6,7 @@ import json
 
 import pytest
 from tests.lab.bed import changes
-from tests.lab.marks import on_both, on_current
+from tests.lab.marks import on_current
 
 from overweave.lab.waiting import wait_for
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.lab
 MEASURES = {"one", "many", "requests", "datagrams"}
 
 
-@on_both
+@on_current
 def test_every_pair_is_measured_in_both_planes_and_nothing_is_left(deployed):
     before = deployed.state()
     file = deployed.folder / "bench.json"

@@ -132,7 +132,7 @@ def test_a_cause_that_nobody_knows_is_located_and_can_be_accepted(fleet):
 
 
 @pytest.mark.long
-@on_both
+@on_current
 def test_containers_that_start_and_stop_meanwhile_are_no_alarm(fleet):
     stop = threading.Event()
 

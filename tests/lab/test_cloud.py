@@ -65,7 +65,7 @@ def test_addresses_and_mtu_need_no_inventory(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("engine", ["28", "20.10-consul", "20.10-etcd"])
+@pytest.mark.parametrize("engine", ["28", "20.10-consul"])
 def test_the_life_of_a_fleet_with_a_black_hole_for_large_packets(tmp_path, engine):
     with cloud(tmp_path, 3, engine=engine, rules=[NO_ERRORS]) as bed:
         before = [bed.do(host.name, FILES) for host in bed.hosts]

@@ -27,16 +27,16 @@ ExecStart=/usr/sbin/dockerd -H fd:// --containerd=/run/containerd/containerd.soc
 """
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def first(bed):
-    """A deployment on clean hosts by the command of the issue, and what it said."""
+    """A deployment on clean hosts by the command of the README, and what it said."""
     bed.make_bare()
     file = bed.folder / "proof.json"
     ran = bed.fab("deploy-overlay", "-H", "host1,host2,host3", "--json", str(file))
     return ran, load(file) if file.exists() else {}
 
 
-def test_a_deployment_ends_with_a_green_matrix(first):
+def check_green_matrix(first):
     ran, _ = first
     assert ran.status == 0
     table, evidence = re.split(r"6 of 6 directed pairs green on overweave in \d+\.\d s ", ran.out)
@@ -61,7 +61,7 @@ def test_a_deployment_ends_with_a_green_matrix(first):
     )
 
 
-def test_every_step_is_told_once_for_each_host(first):
+def check_each_step_is_reported_once(first):
     told = [line.split("s  ", 1)[1] for line in first[0].err.splitlines()]
     for number in (1, 2, 3):
         for what in (
@@ -75,7 +75,7 @@ def test_every_step_is_told_once_for_each_host(first):
     assert not [line for line in told if "consul" in line and not line.startswith("host1")]
 
 
-def test_the_json_is_green_with_evidence_of_vxlan(first):
+def check_json_has_vxlan_evidence(first):
     _, proof = first
     assert (proof["version"], proof["kind"], proof["network"]) == (1, "proof", "overweave")
     assert (proof["green"], proof["changed"], proof["causes"]) == (True, True, [])
@@ -99,7 +99,7 @@ def test_the_json_is_green_with_evidence_of_vxlan(first):
         assert its["received"] > 32
 
 
-def test_the_unit_keeps_its_own_line_and_gets_the_flags(first, bed):
+def check_unit_keeps_its_line_and_gets_flags(bed):
     for name, state in bed.state().items():
         text = bed.do(name, f"cat {DROP_IN}; stat -c %a {DROP_IN}")
         assert UNIT.format(address=ADDRESSES[name]) in text
@@ -109,7 +109,7 @@ def test_the_unit_keeps_its_own_line_and_gets_the_flags(first, bed):
         assert flags.split() == UNIT.format(address=ADDRESSES[name]).split("$DOCKER_OPTS ")[1].split()
 
 
-def test_a_reload_can_not_stop_the_heartbeat(first, bed):
+def check_reload_is_refused(bed):
     before = bed.pids()
     result = bed.hosts[1].run(("systemctl", "reload", "docker"))
     assert not result.ok
@@ -118,7 +118,7 @@ def test_a_reload_can_not_stop_the_heartbeat(first, bed):
     assert bed.pids() == before
 
 
-def test_consul_runs_in_a_container_in_host_network_mode(first, bed):
+def check_consul_runs_in_host_mode(bed):
     with closing(bed.at("host1")) as engine:
         consul = engine.inspect_container("consul")
     assert consul["State"]["Running"]
@@ -137,19 +137,19 @@ def test_consul_runs_in_a_container_in_host_network_mode(first, bed):
     assert f"{NET}.11:8500" not in consuls, "HTTP is for the host itself"
 
 
-def test_the_engine_api_listens_on_no_port(first, bed):
+def check_engine_api_is_not_on_tcp(bed):
     for host in bed.hosts:
         assert ":2375" not in bed.do(host.name, "ss -Hltn")
         assert ":2376" not in bed.do(host.name, "ss -Hltn")
 
 
-def test_every_engine_is_registered_in_the_store(first, bed):
+def check_engines_are_registered(bed):
     url = "http://127.0.0.1:8500/v1/kv/docker/nodes/?keys"
     keys = json.loads(bed.do("host1", f"{CURL} '{url}'"))
     assert sorted(keys) == [f"docker/nodes/{address}:2376" for address in ADDRESSES.values()]
 
 
-def test_nothing_of_the_proof_stays(first, bed):
+def check_proof_leaves_nothing(bed):
     assert bed.probes() == []
     url = "http://127.0.0.1:8500/v1/kv/docker/network/v1.0/endpoint/?recurse"
     endpoints = bed.do(
@@ -161,7 +161,7 @@ def test_nothing_of_the_proof_stays(first, bed):
     assert names == [f"overweave-anchor-overweave-host{n}" for n in (1, 2, 3)]
 
 
-def test_an_anchor_keeps_every_host_in_the_overlay(first, bed):
+def check_each_host_has_an_anchor(bed):
     for name, state in bed.state().items():
         mine = [c for c in state.as_made["containers"] if c != "/consul"]
         assert mine == [f"/overweave-anchor-overweave-{name}"]
@@ -169,7 +169,7 @@ def test_an_anchor_keeps_every_host_in_the_overlay(first, bed):
         assert (image, running, policy["Name"]) == ("busybox:1.30.1", True, "always")
 
 
-def test_no_thread_of_an_engine_is_lost(first, bed):
+def check_no_engine_thread_is_lost(bed):
     script = """
         pid=$(systemctl show -p MainPID --value docker.service)
         readlink /proc/$pid/task/*/ns/net | sort -u
@@ -181,7 +181,7 @@ def test_no_thread_of_an_engine_is_lost(first, bed):
         assert set(threads.split()) <= set(used.split())
 
 
-def test_again_there_is_nothing_to_do(first, bed):
+def check_second_deployment_does_nothing(bed):
     before = bed.state()
     file = bed.folder / "again.json"
     ran = bed.fab("deploy-overlay", "-H", "host1,host2,host3", "--json", str(file))
@@ -194,7 +194,7 @@ def test_again_there_is_nothing_to_do(first, bed):
     assert (plan.status, plan.out, plan.said) == (0, "nothing to do\n", "")
 
 
-def test_validate_proves_and_changes_nothing(deployed):
+def check_validation_changes_nothing(deployed):
     before = deployed.state()
     file = deployed.folder / "proof.json"
     ran = deployed.fab("validate-overlay", "--json", str(file))
@@ -205,16 +205,17 @@ def test_validate_proves_and_changes_nothing(deployed):
     assert deployed.deploy().out == NOTHING_TO_DO
 
 
-def test_containers_of_users_reach_each_other_by_name(deployed):
+def reach_containers_by_name(deployed):
     """As the page tells it that people learn it by."""
     deployed.undo += [
         lambda: deployed.do("host1", "docker rm -f web"),
         lambda: deployed.do("host2", "docker rm -f client"),
     ]
     walk(deployed, "overlay-by-consul")
+    deployed.mend()
 
 
-def test_destroy_leaves_the_hosts_as_they_were_and_deploy_is_green_again(first, deployed):
+def destroy_and_deploy_again(deployed):
     saved = deployed.folder / "before-it-goes.tar"
     ran = deployed.fab("runbook.take-everything-away", "--backup", str(saved), "--yes")
     assert (ran.status, ran.said) == (0, "")
@@ -232,7 +233,6 @@ def test_destroy_leaves_the_hosts_as_they_were_and_deploy_is_green_again(first, 
     assert re.search(r"VNI \d+,", ran.out)
 
 
-@pytest.mark.long
 def test_what_a_user_had_before_stays(clean):
     """A network, containers, volumes and images of his own, also one that Overweave needs too."""
     folder = "/etc/systemd/system/docker.service.d"
@@ -263,3 +263,21 @@ def test_what_a_user_had_before_stays(clean):
     assert "mine" in during["networks"]
     clean.fab("destroy-overlay", "--yes").ok()
     assert as_made(clean.state()) == as_made(before)
+
+
+def test_life_cycle_with_consul_and_a_templated_unit(first, bed):
+    check_green_matrix(first)
+    check_each_step_is_reported_once(first)
+    check_json_has_vxlan_evidence(first)
+    check_unit_keeps_its_line_and_gets_flags(bed)
+    check_reload_is_refused(bed)
+    check_consul_runs_in_host_mode(bed)
+    check_engine_api_is_not_on_tcp(bed)
+    check_engines_are_registered(bed)
+    check_proof_leaves_nothing(bed)
+    check_each_host_has_an_anchor(bed)
+    check_no_engine_thread_is_lost(bed)
+    check_second_deployment_does_nothing(bed)
+    check_validation_changes_nothing(bed)
+    reach_containers_by_name(bed)
+    destroy_and_deploy_again(bed)

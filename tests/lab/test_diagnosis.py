@@ -176,7 +176,7 @@ ON_CURRENT = [fault for fault in FAULTS if fault.rule == "mtu"]
         *(pytest.param(None, f, id=f"{f.rule} {f.where}", marks=pytest.mark.long) for f in FAULTS),
     ],
     indirect=["bed"],
-    scope="session",
+    scope="module",
 )
 def test_a_fault_is_named_and_nothing_else_is_blamed(no_rows_left, deployed, fault):
     addresses = {

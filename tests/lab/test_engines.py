@@ -22,7 +22,7 @@ IMAGE = "busybox:1.36"
 """That of the page."""
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def mixed(tmp_path_factory):
     lab = fresh(NAME, hosts=len(ENGINES), subnet=f"10.98.{70 + SLOT}.0/24", engines=ENGINES)
     with bed_of(lab, tmp_path_factory.mktemp("engines")) as bed:
@@ -52,7 +52,7 @@ def answer(bed, host, command):
     return said[0].stdout
 
 
-def test_each_host_has_its_engine_and_the_one_way_for_all_is_a_swarm(mixed):
+def check_swarm_is_chosen(mixed):
     versions = {host.name: mixed.at(host.name).version()["Version"] for host in mixed.hosts}
     newest = versions.pop("host4")
     assert newest.startswith("28."), "of a Debian that still changes"
@@ -80,8 +80,8 @@ def test_each_host_has_its_engine_and_the_one_way_for_all_is_a_swarm(mixed):
     assert changes(before, mixed.state()) == []
 
 
-def test_the_page_of_engines_says_what_they_have(mixed):
-    """What is proven there, other tests prove: those of Consul, of etcd, and the next one."""
+def check_table_of_engines_in_the_manual(mixed):
+    """What is proven there, other tests prove: those of Consul, of etcd, and the next step."""
     hosts = json.loads(mixed.fab("backends", "--json", "-").ok().out)["hosts"]
     lines = (CHECKOUT / "docs/backends.md").read_text().partition("backend_matrix.py")[2].splitlines()
     rows = {line.split("|")[1].strip(" `"): line.split("|")[2:-1] for line in lines if line.startswith("| ")}
@@ -94,7 +94,7 @@ def test_the_page_of_engines_says_what_they_have(mixed):
     }
 
 
-def test_a_deployment_takes_the_swarm_and_is_proven(mixed):
+def deploy_in_place_of_kamals_bridge(mixed):
     """In the place of a network that each host has for itself, because Kamal has run there."""
     (image,) = (name for name in mixed.wanted()["images"]["archives"] if name.startswith("busybox:"))
     archive = Path(mixed.wanted()["images"]["archives"][image]).read_bytes()
@@ -124,7 +124,7 @@ APP = f"{RUN} --name shop-web-1a2b {IMAGE} httpd -f -h /etc"
 ACCESSORY = f"{RUN} --name shop-db {IMAGE} sleep 1d"
 
 
-def test_kamal_uses_the_overlay_that_it_finds(mixed):
+def run_kamals_commands(mixed):
     """By the commands that Kamal 2 sends to servers: all of them have the proxy, and two the app."""
     for host in mixed.hosts:
         found = host.run(("docker", "network", "create", "kamal"))
@@ -139,7 +139,7 @@ def test_kamal_uses_the_overlay_that_it_finds(mixed):
         answer(mixed, name, "docker exec shop-web-1a2b ping -c 1 shop-db")
 
 
-def test_a_compose_project_runs_on_two_hosts(mixed):
+def run_compose_project_on_two_hosts(mixed):
     file = re.findall(r"^```yaml\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
     here = {"host1": "host4", "host2": "host3"}
     for name in here.values():
@@ -155,9 +155,18 @@ def test_a_compose_project_runs_on_two_hosts(mixed):
     wait_for(lambda: answer(mixed, here["host2"], both) == "2\n", 15, "two addresses")
 
 
-def test_it_is_taken_away_and_leaves_nothing(mixed):
+def destroy_without_a_trace(mixed):
     for host in mixed.hosts:
         users = "docker ps -aq --filter name=shop --filter name=kamal-proxy"
         mixed.do(host.name, f"docker rm -f $({users}); docker rmi {IMAGE}")
     mixed.fab("destroy-overlay", "--yes").ok()
     assert differences(mixed.pristine, mixed.state()) == []
+
+
+def test_life_cycle_on_four_engines_with_kamal_and_compose(mixed):
+    check_swarm_is_chosen(mixed)
+    check_table_of_engines_in_the_manual(mixed)
+    deploy_in_place_of_kamals_bridge(mixed)
+    run_kamals_commands(mixed)
+    run_compose_project_on_two_hosts(mixed)
+    destroy_without_a_trace(mixed)

@@ -24,7 +24,7 @@ GREEN = "12 of 12 directed pairs green on overweave"
 SERVERS = ("host1", "host2", "host3")
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def etcd(tmp_path_factory):
     """Four hosts of Debian 12, three of which will carry a server."""
     lab = fresh(f"k{SLOT}", hosts=4, subnet=f"10.98.{220 + SLOT}.0/24", engines=["20.10-etcd"])
@@ -46,7 +46,7 @@ def store_of(bed):
     return EtcdHttp(lambda: TlsStream(socket.create_connection(at), shown, seconds=SECONDS), "etcd")
 
 
-def test_it_is_chosen_deployed_and_proven_and_lets_nobody_in_without_a_certificate(etcd):
+def deploy_and_check_access(etcd):
     ran = etcd.deploy("--backend", "auto").ok()
     assert "the overlay has a store in etcd: all engines have a cluster store" in ran.err
     assert GREEN in ran.out
@@ -77,7 +77,7 @@ def test_it_is_chosen_deployed_and_proven_and_lets_nobody_in_without_a_certifica
     )
 
 
-def test_containers_of_users_reach_each_other_by_name(etcd):
+def reach_containers_by_name(etcd):
     """As the page tells it that people learn it by."""
     etcd.undo += [
         lambda: etcd.do("host1", "docker rm -f web"),
@@ -87,7 +87,7 @@ def test_containers_of_users_reach_each_other_by_name(etcd):
     etcd.mend()
 
 
-def test_data_that_are_lost_are_put_back_from_a_backup_and_what_joined_since_is_written_anew(etcd):
+def restore_lost_data(etcd):
     image = etcd.wanted()["images"]["probe"]
 
     def run(host, name):
@@ -146,11 +146,19 @@ def test_a_server_is_lost_and_comes_back(etcd):
     assert etcd.fab("doctor").ok().out.startswith("healthy: ")
 
 
-def test_a_host_without_a_server_leaves_as_it_was(etcd):
+def remove_host_without_a_server(etcd):
     assert "6 of 6 directed pairs green on overweave" in etcd.fab("remove-host", "host4", "--yes").ok().out
     assert differences({"host4": etcd.pristine["host4"]}, {"host4": etcd.state()["host4"]}) == []
 
 
-def test_it_is_taken_away_and_leaves_nothing(etcd):
+def destroy_without_a_trace(etcd):
     etcd.fab("destroy-overlay", "--yes").ok()
     assert differences(etcd.pristine, etcd.state()) == []
+
+
+def test_life_cycle_with_etcd(etcd):
+    deploy_and_check_access(etcd)
+    reach_containers_by_name(etcd)
+    restore_lost_data(etcd)
+    remove_host_without_a_server(etcd)
+    destroy_without_a_trace(etcd)

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from tests.lab.marks import on_both, on_current
+from tests.lab.marks import on_current
 
 from overweave.lab.waiting import wait_for
 
@@ -64,7 +64,7 @@ def await_line(process, text):
     assert any(text in line for line in process.stderr), text
 
 
-@on_both
+@on_current
 def test_a_name_leads_to_its_container_wherever_that_runs(deployed):
     start(deployed, "host2", "shop-1", "--network overweave --network-alias shop")
     listening = deployed.do("host2", "ss -Hltnx | wc -l")

@@ -64,7 +64,7 @@ def unknown(bed, gone, *names):
     assert bed.deploy(*these).out == NOTHING_TO_DO
 
 
-def test_a_host_is_added_and_no_other_engine_restarts(begun):
+def add_a_host(begun):
     before = begun.living(*FIRST)
     nobody = begun.fab("add-host", "host9", "--yes")
     assert (nobody.status, nobody.said) == (
@@ -87,7 +87,7 @@ def test_a_host_is_added_and_no_other_engine_restarts(begun):
     assert (result["kind"], result["hosts"], result["changed"]) == ("host-added", ["host4"], False)
 
 
-def test_a_host_that_is_off_is_replaced_by_a_new_machine(begun):
+def replace_a_dead_host(begun):
     nobody = begun.fab("replace-host", "host9", "--yes")
     assert (nobody.status, nobody.said) == (
         2,
@@ -112,7 +112,7 @@ def test_a_host_that_is_off_is_replaced_by_a_new_machine(begun):
     begun.do("host1", "docker exec app-host1 ping -q -c 1 -W 3 app-host4")
 
 
-def test_a_host_that_answers_is_not_dead_and_a_server_does_not_leave(begun):
+def check_refused_removals(begun):
     dead = begun.fab("remove-host", "host4", "--dead", "--yes")
     assert (dead.status, dead.said) == (
         4,
@@ -127,7 +127,7 @@ def test_a_host_that_answers_is_not_dead_and_a_server_does_not_leave(begun):
     )
 
 
-def test_a_dead_server_is_removed_without_it_and_another_host_takes_its_place(begun):
+def remove_a_dead_server(begun):
     rest = NAMES[1:]
     before = begun.living(*rest)
     host = begun.lab.host("host1")
@@ -146,7 +146,7 @@ def test_a_dead_server_is_removed_without_it_and_another_host_takes_its_place(be
     unknown(begun, f"{NET}.11", *rest)
 
 
-def test_a_host_that_comes_back_is_told_of_and_leaves_as_it_was(begun):
+def remove_the_host_that_came_back(begun):
     rest = NAMES[1:]
     before = begun.living(*rest)
     faults.power_on(begun.lab.host("host1"))
@@ -173,3 +173,11 @@ def test_a_host_that_comes_back_is_told_of_and_leaves_as_it_was(begun):
     unknown(begun, f"{NET}.11", *rest)
     again = begun.fab("remove-host", "host1").ok()
     assert again.out.startswith("nothing to do: no host knows host1; remove line 3 of ")
+
+
+def test_hosts_come_and_go_while_the_others_keep_running(begun):
+    add_a_host(begun)
+    replace_a_dead_host(begun)
+    check_refused_removals(begun)
+    remove_a_dead_server(begun)
+    remove_the_host_that_came_back(begun)

@@ -6,7 +6,7 @@ import signal
 
 import pytest
 from tests.lab.bed import GREEN, NOTHING_TO_DO, changes, differences
-from tests.lab.marks import CURRENT, CURRENT_ID, on_both
+from tests.lab.marks import CURRENT, CURRENT_ID, on_current
 
 from overweave.lab.waiting import wait_for
 
@@ -36,7 +36,7 @@ def whole_after_the_next_run(bed):
     assert bed.deploy().out == NOTHING_TO_DO
 
 
-@pytest.mark.parametrize(("bed", "line", "unsettled"), MOMENTS, indirect=["bed"], scope="session")
+@pytest.mark.parametrize(("bed", "line", "unsettled"), MOMENTS, indirect=["bed"], scope="module")
 def test_ctrl_c_is_repaired_by_the_next_run(clean, line, unsettled):
     if "upload" in line:
         clean.make_bare()
@@ -49,7 +49,7 @@ def test_ctrl_c_is_repaired_by_the_next_run(clean, line, unsettled):
     whole_after_the_next_run(clean)
 
 
-@on_both
+@on_current
 def test_ctrl_c_of_a_proof_leaves_no_probe(deployed):
     before = deployed.state()
     ran = deployed.broken_off("proof: 6 directed pairs", signal.SIGINT, *WITH_PROBES)
@@ -68,7 +68,7 @@ def test_sigterm_tidies_up_as_ctrl_c_does(deployed):
 
 
 @pytest.mark.long
-@on_both
+@on_current
 def test_probes_of_a_run_that_was_killed_go_with_the_next(deployed):
     ran = deployed.broken_off("proof: 6 directed pairs", signal.SIGKILL, *WITH_PROBES)
     assert ran.status == -signal.SIGKILL

@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 from tests.lab.bed import GREEN, NET, NOTHING_TO_DO
-from tests.lab.marks import on_both, on_current
+from tests.lab.marks import on_current
 
 from overweave.remote.audit import FILE, FOLDER
 
@@ -87,7 +87,7 @@ READERS = (
 )
 
 
-@on_both
+@on_current
 def test_readers_that_start_together_all_get_right_results(deployed):
     before, audited = deployed.state(), deployed.do("host2", f"cat {FOLDER}/{FILE}")
     with ExitStack() as stack:

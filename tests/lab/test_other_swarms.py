@@ -11,13 +11,14 @@ import shutil
 import pytest
 from tests.lab import swarms
 from tests.lab.bed import NOTHING_TO_DO, load
+from tests.lab.marks import long
 from tests.lab.swarms import LAN, begin, join, remove_ingress
 from tests.lab.world import missed
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = pytest.mark.lab
 SECOND = "10.97.77"
 PUBLIC = "192.88.99"
 """Public by its number, and nobody's (RFC 7526)."""
@@ -34,7 +35,6 @@ def second_addresses(bed, net=SECOND):
         bed.do(host.name, f"ip address add {net}.1{host.number}/24 dev eth0")
 
 
-@form
 def plain(bed, options=""):
     begin(bed, options)
     join(bed, "host2")
@@ -220,11 +220,12 @@ printf x | docker secret create password -
 echo a | docker config create page -
 docker service create -d --name shop --no-resolve-image --secret password --config page {} sleep 99999
 """
+IN_CI = "services_without_tasks"
 CLOSED = {"drained_manager": "host1", "paused_worker": "host2"}
 NAMED = ("-H", "host1,host2,host3")
 
 
-@pytest.mark.parametrize("name", FORMS)
+@pytest.mark.parametrize("name", [IN_CI, *long(*(name for name in FORMS if name != IN_CI))])
 def test_it_is_joined_proven_watched_and_left_as_it_was(name, tmp_path):
     with swarms.hosts_with("28", tmp_path, hosts=4 if name.startswith("a_node") else 3) as bed:
         expected = FORMS[name](bed) or set()
@@ -246,6 +247,7 @@ def test_it_is_joined_proven_watched_and_left_as_it_was(name, tmp_path):
         assert (missed(before, after), missed(after, before)) == ([], [])
 
 
+@pytest.mark.long
 def test_a_red_service_is_not_blamed_on_rules_that_keep_the_gossip_off_the_data_path(tmp_path):
     rule, report = "INPUT -p udp -m udp --dport 4789 -j DROP", tmp_path / "report.json"
     with swarms.hosts_with("28", tmp_path, hosts=3) as bed:
@@ -257,6 +259,7 @@ def test_a_red_service_is_not_blamed_on_rules_that_keep_the_gossip_off_the_data_
         assert blamed.startswith(f"on host2, `-A {rule}`")
 
 
+@pytest.mark.long
 def test_ports_of_a_node_behind_a_router_are_called_at_the_router(tmp_path):
     report = tmp_path / "report.json"
     with swarms.hosts_with("28", tmp_path, hosts=3) as bed:

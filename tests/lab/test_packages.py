@@ -7,7 +7,7 @@ import pytest
 from overweave.core.command import change_script
 from overweave.remote.packages import LIST, OWN, command
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = pytest.mark.lab
 
 TOOLS, PROGRAM = "wireguard-tools", "wireguard-go"
 DUMMY = """\
@@ -85,6 +85,7 @@ def test_a_package_that_another_one_needs_stays_and_is_not_marked_for_removal(do
     assert states(do) == {"needs": "ii", TOOLS: "ii"}
 
 
+@pytest.mark.long
 def test_a_removal_that_fails_says_so_and_keeps_its_list(do):
     do(script("install", TOOLS))
     refuse = f"/var/lib/dpkg/info/{TOOLS}.prerm"
@@ -109,6 +110,7 @@ def test_the_list_of_an_earlier_version_counts_only_where_it_is_confirmed(do, hi
     assert do("command -v nft")
 
 
+@pytest.mark.long
 def test_a_held_lock_is_named_and_waited_for(clean, do):
     def while_locked(*words):
         do(HOLD)

@@ -7,11 +7,13 @@ import re
 import shlex
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from random import Random
 
 import pytest
 import yaml
 from tests import policy_model
+from tests.kernel.engine import Container
 from tests.lab import policies, routed, swarms
 from tests.lab.bed import CHECKOUT, GREEN, NOTHING_TO_DO, differences
 from tests.lab.counter import counting
@@ -117,8 +119,9 @@ def is_open(bed, host, container, target, *, wanted):
     return wanted != bool(wrong(bed, host, container, [(target, "tcp", 81, wanted)]))
 
 
-@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 22), marks=pytest.mark.long)], ids=len)
-def test_the_hosts_let_through_what_a_model_of_the_rules_says(fleet, seeds):
+def test_the_hosts_let_through_what_a_model_of_the_rules_says(fleet):
+    """With published ports and the hosts' own nft. tests/kernel/test_policy.py has many more policies."""
+    seeds = range(2)
     random, outside = Random(seeds.start), Party("", fleet.hosts[3].address)
     placed = {f"t-{number}": FLEET[number % 3] for number in range(6)}
     parties, published = {}, []
@@ -293,7 +296,6 @@ def test_there_is_no_way_around_the_rules_on_one_host(fleet, host):
     assert wrong(fleet, host, "t-stranger", [(at, "tcp", 8181, False) for at in own]) == []
 
 
-@pytest.mark.long
 def test_the_policy_outlasts_a_reload_a_flush_and_a_boot_without_the_agent(fleet):
     deploy(fleet, WEB_TO_DB)
     always, host = "--restart always", fleet.lab.host("host3")
@@ -390,3 +392,18 @@ def test_the_three_tiers_of_the_manual(fleet):
     wait_for(lambda: calls("host3", "web", "api") and calls("host2", "api", "db"), 30, "the tiers")
     assert reaches("host4", "curl", "-m", "5", fleet.hosts[2].address)
     assert not any(calls("host3", *pair) for pair in (("web", "db"), ("db", "web"), ("db", "api")))
+
+
+def test_fake_engine_of_the_kernel_tier_has_only_fields_that_real_engines_have(fleet):
+    def list_fields(value, path=""):
+        items = value.items() if isinstance(value, dict) else ()
+        return {path}.union(*(list_fields(inner, f"{path}/{key}") for key, inner in items))
+
+    with ExitStack() as stack:
+        fake = Container(stack, "t-web", ("", ""), {}, [])
+        fake.health = "healthy"
+    for host in FLEET:
+        run(fleet, host, "t-web", options="--health-cmd true")
+        with closing(fleet.at(host)) as engine:
+            real = engine.containers(filters={"name": "t-web"})[0] | engine.inspect_container("t-web")
+        assert list_fields(fake.describe()) <= list_fields(real)

@@ -229,7 +229,7 @@ ON_CURRENT = ("a table of nftables", "a clock that is wrong")
         *(pytest.param(None, fault, id=name, marks=pytest.mark.long) for name, fault in ALONE.items()),
     ],
     indirect=["bed"],
-    scope="session",
+    scope="module",
 )
 def test_exactly_that_is_found_and_the_command_that_is_told_mends_it(clean, saw_nothing, fault):
     clean.do("host2", fault.broke)

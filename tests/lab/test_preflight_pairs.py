@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.bed import load
-from tests.lab.marks import CURRENT_ID, long, on_both
+from tests.lab.marks import CURRENT_ID, long, on_both, on_current
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -31,8 +31,9 @@ FDB = """\
 for ns in /run/docker/netns/*; do
     nsenter --net=$ns bridge fdb show
     nsenter --net=$ns ip neigh show nud permanent
-done 2>/dev/null | sort
+done 2>/dev/null | grep -vE '^(33:33|01:00:5e):' | sort
 """
+"""Without the multicast groups, which an interface joins by itself. A bridge learns no such address."""
 
 
 def left(bed):
@@ -216,7 +217,7 @@ def shrink(bed):
             cut(bed, *pair, "-m", "length", "--length", "1401:")
 
 
-@on_both
+@on_current
 @WITHOUT
 def test_a_path_that_is_too_small(place):
     shrink(place)
@@ -270,7 +271,7 @@ def test_a_port_of_somebody_else(clean, host, port):
     wait_for(lambda: left(clean) == before, 20, "an end of everything")
 
 
-@on_both
+@on_current
 def test_vxlans_port_of_somebody_else(clean):
     with squatter(clean, "host2", "udp", 4789):
         brief, _ = findings(clean)

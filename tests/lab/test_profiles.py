@@ -88,9 +88,7 @@ def test_new_ubuntu_machines_in_a_cloud_need_one_command(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "like", ["ubuntu", "rhel", "cloud", "fresh", "ubuntu+cloud+fresh,rhel+cloud+fresh,debian"]
-)
+@pytest.mark.parametrize("like", ["ubuntu,rhel,fresh", "ubuntu+cloud+fresh,rhel+cloud+fresh,debian"])
 def test_the_life_of_a_fleet(like, tmp_path):
     with hosts_like(like, tmp_path) as bed, deployed_from_nothing(bed):
         by_address(bed, "check").ok()

@@ -90,7 +90,7 @@ def test_a_deployment_waits_for_what_engines_are_late_with(deployed):
     assert deployed.undo == []
 
 
-@on_both
+@on_current
 def test_what_must_not_be_reached_is_tried(deployed):
     """A container of another overlay; and, from an internal network, the hosts themselves."""
     if deployed.hosts[0].engine != CURRENT:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 from tests.lab import drill, swarms
 from tests.lab.bed import DROP_IN, GREEN, NET, NOTHING_TO_DO, differences
@@ -13,8 +11,6 @@ from overweave.lab.waiting import wait_for
 from overweave.remote.ssh.errors import NOT_ACCEPTED
 
 pytestmark = pytest.mark.lab
-
-EVERYWHERE = ("deploy-overlay", *long("plan-overlay", "validate-overlay", "status", "destroy-overlay"))
 
 
 @pytest.fixture
@@ -31,39 +27,6 @@ def refused(bed, *words, status, said, **more):
     assert (ran.status, ran.said, ran.out) == (status, f"overweave: {said}", ""), ran
 
 
-@pytest.mark.parametrize("task", EVERYWHERE)
-def test_no_hosts(untouched, tmp_path, task):
-    refused(
-        untouched,
-        task,
-        inventory=None,
-        cwd=tmp_path,
-        program=untouched.overweave,
-        status=2,
-        said="no hosts\n  -> give them with -H host1,host2 or in a file with --inventory FILE",
-    )
-
-
-@pytest.mark.parametrize(
-    ("hosts", "which"),
-    [
-        ("host1,host2,host1", "host1"),
-        (f"host1,{NET}.11", "host1"),
-        ("root@host1,host2,ops@host1", "host1"),
-    ],
-    ids=["name", "address", "user"],
-)
-def test_a_host_given_twice(untouched, hosts, which):
-    refused(
-        untouched,
-        "deploy-overlay",
-        "-H",
-        hosts,
-        status=2,
-        said=f"host given twice: {which}\n  -> name each host once",
-    )
-
-
 def test_one_machine_under_two_names(untouched):
     """Only ssh knows where an alias leads."""
     config = untouched.home / ".ssh/config"
@@ -78,31 +41,6 @@ def test_one_machine_under_two_names(untouched):
             status=4,
             said="host1 and nfs are one machine\n  -> leave one of them out",
         )
-
-
-@pytest.mark.long
-def test_a_host_that_nobody_knows(untouched):
-    refused(
-        untouched,
-        "deploy-overlay",
-        "-H",
-        "host1,nowhere.invalid",
-        status=3,
-        said="nowhere.invalid: unknown host: nowhere.invalid has no address\n"
-        "  -> check the spelling; it is not in the inventory, ~/.ssh/config or DNS",
-    )
-
-
-@pytest.mark.long
-def test_what_is_no_host(untouched):
-    refused(
-        untouched,
-        "deploy-overlay",
-        "-H",
-        "host1:99999",
-        status=2,
-        said="'host1:99999': there is no port 99999\n  -> ports go from 1 to 65535",
-    )
 
 
 def test_a_port_with_no_sshd_and_an_address_with_no_host(untouched):
@@ -268,59 +206,6 @@ def test_a_host_without_docker(clean, without_docker):
     assert "host2  no Docker" in clean.fab("status").ok().out
 
 
-@pytest.fixture
-def other_engine(clean):
-    """Puts a real engine in place that differs from the host's own in one string of its binary."""
-
-    def put(was, becomes):
-        assert len(was.replace("[.]", ".")) == len(becomes)
-        clean.undo.append(
-            lambda: clean.do("host3", "mv /usr/sbin/dockerd.own /usr/sbin/dockerd; systemctl restart docker")
-        )
-        clean.do(
-            "host3",
-            "cp -p /usr/sbin/dockerd /usr/sbin/dockerd.own\n"
-            f"sed 's#{was}#{becomes}#g' /usr/sbin/dockerd.own > /usr/sbin/dockerd.new\n"
-            "! cmp -s /usr/sbin/dockerd.own /usr/sbin/dockerd.new\n"
-            "chmod 755 /usr/sbin/dockerd.new; mv /usr/sbin/dockerd.new /usr/sbin/dockerd\n"
-            "systemctl reset-failed docker; systemctl restart docker",
-        )
-
-    return put
-
-
-@pytest.mark.long
-def test_an_engine_after_20_10(clean, other_engine):
-    other_engine("20[.]10[.]5+dfsg1", "26.10.5+dfsg1")
-    before = clean.state()
-    refused(
-        clean,
-        "deploy-overlay",
-        "--backend",
-        "consul",
-        status=4,
-        said="host3: Docker 26.10.5+dfsg1 has no cluster store: it was removed after 20.10\n"
-        "  -> use the engines' own swarm instead: `--backend swarm`",
-    )
-    assert clean.state() == before
-
-
-@pytest.mark.long
-def test_an_engine_that_was_built_without_consul(clean, other_engine):
-    other_engine("libkv/store/consul", "libkv/store/nobody")
-    before = clean.state()
-    refused(
-        clean,
-        "deploy-overlay",
-        "--backend",
-        "consul",
-        status=4,
-        said="host3: this Docker 20.10.5+dfsg1 was built without Consul, as Debian 12's is\n"
-        "  -> use etcd or the engines' own swarm instead: `--backend etcd` or `--backend swarm`",
-    )
-    assert clean.state() == before
-
-
 @pytest.mark.long
 def test_an_engine_in_swarm_mode(clean):
     clean.do("host2", f"docker swarm init --advertise-addr {NET}.12")
@@ -344,51 +229,6 @@ def test_an_engine_in_swarm_mode(clean):
     assert clean.state() == before
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("advertise", "said"),
-    [
-        ("eth7", "there is no interface eth7\n  -> it has: eth0"),
-        (
-            f"{NET}.99",
-            f"advertise address {NET}.99 is not one of this host's\n"
-            f"  -> its own are: {NET}.12 (eth0), 172.17.0.1 (docker0)",
-        ),
-    ],
-    ids=["interface", "address"],
-)
-def test_an_interface_or_address_that_the_host_does_not_have(untouched, advertise, said):
-    inventory = untouched.wanted()
-    inventory["hosts"]["host2"]["advertise"] = advertise
-    refused(
-        untouched,
-        "deploy-overlay",
-        inventory=untouched.write("i.yml", inventory),
-        status=4,
-        said=f"host2: {said}",
-    )
-
-
-@pytest.mark.parametrize(
-    ("subnet", "said"),
-    [
-        ("10.211.0.0/33", "'10.211.0.0/33' is not an IPv4 subnet such as 10.211.0.0/16"),
-        ("10.211.0.1/16", "'10.211.0.1/16' has host bits set; the subnet is 10.211.0.0/16"),
-        ("10.211.0.0", "'10.211.0.0' leaves no room for containers: take a prefix from /8 to /29"),
-        ("fd00::/64", "'fd00::/64' is not an IPv4 subnet such as 10.211.0.0/16"),
-    ],
-)
-def test_what_is_no_subnet(untouched, subnet, said):
-    hint = "\n  -> as in --subnet 10.211.0.0/16"
-    refused(untouched, "deploy-overlay", "--subnet", subnet, status=2, said=f"--subnet: {said}{hint}")
-    inventory = untouched.wanted()
-    inventory["network"] = {"subnet": subnet}
-    path = untouched.write("i.yml", inventory)
-    line = next(n for n, text in enumerate(path.read_text().splitlines(), 1) if "subnet:" in text)
-    said = f"{path}: line {line}: network.subnet: {said}\n  -> see `fab inventory-example`"
-    refused(untouched, "deploy-overlay", inventory=path, status=2, said=said)
-
-
 CHOOSE = (
     "\n  -> take one that is free on all hosts: `--subnet 10.255.0.0/16`, "
     "or `network: subnet:` in the inventory"
@@ -404,67 +244,6 @@ def test_a_subnet_that_overlaps_a_route(untouched):
         "10.98.0.0/16",
         status=4,
         said="\n".join(f"host{n}: {said}" for n in (1, 2, 3)),
-    )
-
-
-@pytest.mark.long
-def test_a_subnet_that_overlaps_a_docker_network_of_one_host(clean):
-    clean.do(
-        "host3", "docker network create --subnet 172.30.0.0/24 -o com.docker.network.bridge.name=mine mine"
-    )
-    clean.undo.append(lambda: clean.do("host3", "docker network rm mine"))
-    before = clean.state()
-    refused(
-        clean,
-        "deploy-overlay",
-        "--subnet",
-        "172.30.0.0/16",
-        status=4,
-        said="host3: the subnet 172.30.0.0/16 overlaps the route to 172.30.0.0/24 on mine" + CHOOSE,
-    )
-    assert clean.state() == before
-
-
-@pytest.mark.parametrize(
-    ("change", "said"),
-    [
-        ({"netwrok": {}}, "netwrok: unknown key\n  -> did you mean 'network'?"),
-        ({"network": {"subnets": "10.0.0.0/8"}}, "network.subnets: unknown key\n  -> did you mean 'subnet'?"),
-        ({"hosts": {}}, "hosts: "),
-        ({"store": {"kind": "zookeeper"}}, "store.kind: "),
-    ],
-    ids=["section", "key", "no hosts", "store"],
-)
-def test_an_inventory_with_a_mistake(untouched, change, said):
-    path = untouched.write("i.yml", untouched.wanted() | change)
-    ran = untouched.fab("deploy-overlay", inventory=path)
-    assert (ran.status, ran.out) == (2, "")
-    assert re.match(rf"overweave: {path}: line \d+: {re.escape(said)}", ran.said), ran.said
-
-
-@pytest.mark.long
-def test_an_inventory_that_is_not_there(untouched):
-    refused(
-        untouched,
-        "deploy-overlay",
-        "--inventory",
-        "/nowhere.yml",
-        status=2,
-        said="/nowhere.yml: no such inventory\n  -> see `fab inventory-example`, or give the hosts with -H",
-    )
-
-
-@pytest.mark.long
-def test_an_archive_that_is_not_there(untouched):
-    inventory = untouched.wanted()
-    inventory["images"]["archives"]["consul:1.8.7"] = "/nowhere/consul.tar"
-    refused(
-        untouched,
-        "deploy-overlay",
-        inventory=untouched.write("i.yml", inventory),
-        status=4,
-        said="image archive /nowhere/consul.tar for consul:1.8.7: no such file\n"
-        "  -> create it with `docker save -o consul.tar consul:1.8.7`",
     )
 
 
@@ -511,16 +290,6 @@ def test_a_daemon_json_with_a_cluster_store(untouched):
 
 
 @pytest.mark.long
-def test_a_daemon_json_that_is_broken(untouched):
-    untouched.do("host2", "echo '{,}' > /etc/docker/daemon.json")
-    untouched.undo.append(lambda: untouched.do("host2", "rm /etc/docker/daemon.json"))
-    ran = untouched.fab("deploy-overlay")
-    assert (ran.status, ran.out) == (4, "")
-    assert ran.said.startswith("overweave: host2: /etc/docker/daemon.json is not JSON: ")
-    assert ran.said.endswith("\n  -> correct the file before the engine restarts: it would not start")
-
-
-@pytest.mark.long
 def test_flags_of_somebody_else(untouched):
     untouched.do(
         "host1",
@@ -553,19 +322,6 @@ def test_a_drop_in_that_would_win(untouched):
         status=4,
         said=f"host1: {later} sets ExecStart, and overrides Overweave's drop-in\n"
         "  -> give it a name that sorts before zz-overweave.conf",
-    )
-
-
-@pytest.mark.long
-def test_two_hosts_with_one_name(untouched):
-    untouched.do("host3", "hostname host2")
-    untouched.undo.append(lambda: untouched.do("host3", "hostname host3"))
-    refused(
-        untouched,
-        "deploy-overlay",
-        status=4,
-        said="host2 and host3 both have the host name 'host2': engines tell each other apart by host name\n"
-        "  -> give each its own name: `hostnamectl set-hostname NAME` (docker/classicswarm#1573)",
     )
 
 

@@ -13,16 +13,15 @@ from tests.lab.test_images import root_file_system, tags
 
 from overweave.core.model import BUSYBOX, OWN_IMAGE
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
-FLEETS = {
-    "swarm": ("5f140571", "28", ()),
-    "swarm-in-a-tunnel": ("5f140571", "28", ("--encrypt",)),
-    "consul": ("5f140571", "20.10-consul", ()),
-    "etcd": ("5f140571", "20.10-etcd", ()),
-    "first-swarm": ("e8da776", "28", ()),
-    "first-consul": ("e8da776", "20.10-consul", ()),
-    "first-etcd": ("e8da776", "20.10-etcd", ()),
-}
+pytestmark = pytest.mark.lab
+FLEETS = [
+    pytest.param("5f140571", "28", ("--encrypt",), id="swarm-in-a-tunnel"),
+    pytest.param("e8da776", "20.10-consul", (), id="first-consul"),
+    pytest.param("5f140571", "20.10-consul", (), id="consul", marks=pytest.mark.long),
+    pytest.param("5f140571", "20.10-etcd", (), id="etcd", marks=pytest.mark.long),
+    pytest.param("e8da776", "28", (), id="first-swarm", marks=pytest.mark.long),
+    pytest.param("e8da776", "20.10-etcd", (), id="first-etcd", marks=pytest.mark.long),
+]
 BOOT = "$(sed -n 's/^ExecStart=//p' /etc/systemd/system/overweave-boot.service)"
 
 
@@ -42,7 +41,7 @@ def running(bed):
     return {name: state.alive for name, state in bed.state().items()}
 
 
-@pytest.mark.parametrize(("release", "engine", "options"), FLEETS.values(), ids=FLEETS)
+@pytest.mark.parametrize(("release", "engine", "options"), FLEETS)
 def test_a_fleet_of_the_release_is_taken_over_and_destroyed(
     release, engine, options, tmp_path, tmp_path_factory
 ):
@@ -65,6 +64,7 @@ def test_a_fleet_of_the_release_is_taken_over_and_destroyed(
         assert differences(bed.pristine, bed.state()) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("release", "engine"), [("5f140571", "28"), ("e8da776", "20.10-consul")])
 def test_anchors_keep_the_default_image_of_the_release(release, engine, tmp_path, tmp_path_factory):
     former = code_of(release, tmp_path_factory.mktemp("release"))

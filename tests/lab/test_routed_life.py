@@ -16,12 +16,13 @@ from tests.lab.test_forward import connect, forwarding, hostname
 from overweave.lab import Lab
 from overweave.lab.waiting import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = pytest.mark.lab
 ON = "--network overweave"
 ALWAYS = f"{ON} --restart always"
 ANCHORS = [f"overweave-anchor-overweave-host{number}" for number in (2, 3)]
 
 
+@pytest.mark.long
 def test_one_host_of_five_goes_on_alone_and_the_others_return_by_themselves(tmp_path):
     with routed.hosts(tmp_path, [CURRENT] * 5) as bed:
         bed.deploy().ok()
@@ -40,6 +41,7 @@ def test_one_host_of_five_goes_on_alone_and_the_others_return_by_themselves(tmp_
         assert "20 of 20 directed pairs green" in bed.fab("validate-overlay").ok().out
 
 
+@pytest.mark.long
 def test_direct_routes_are_measured_first_and_modes_change_under_containers(tmp_path):
     with routed.hosts(tmp_path) as bed:
         for number, host in enumerate(bed.hosts, 1):
@@ -96,6 +98,7 @@ def test_the_tunnel_carries_it_past_routers_and_fails_closed(tmp_path):
         assert bed.do("host1", "find /etc /var/lib -name '*overweave*'") == ""
 
 
+@pytest.mark.long
 def test_hosts_with_only_ipv6_between_them(tmp_path):
     with routed.hosts(tmp_path, [CURRENT] * 3) as bed:
         wanted = bed.wanted()
@@ -107,6 +110,7 @@ def test_hosts_with_only_ipv6_between_them(tmp_path):
         assert " mtu 1430 " in bed.do("host1", "ip link show ow-bridge")
 
 
+@pytest.mark.long
 def test_behind_ufw_and_firewalld_with_monitors(tmp_path):
     with routed.hosts(tmp_path, [CURRENT] * 3, like=("ubuntu", "rhel", "debian")) as bed:
         assert "tcp 9791" in bed.fab("preflight").out
@@ -144,6 +148,7 @@ def test_a_failure_is_rolled_back_on_new_hosts_and_on_the_others(tmp_path):
         bed.fab("check", "-H", "host1,host2").ok()
 
 
+@pytest.mark.long
 def test_day_two(tmp_path):
     with routed.hosts(tmp_path, [CURRENT] * 3) as bed:
         bed.deploy().ok()

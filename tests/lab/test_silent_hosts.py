@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from tests.lab.marks import on_both, on_current
+from tests.lab.marks import on_current
 
 from overweave.remote.ssh.errors import NOT_ACCEPTED
 
@@ -29,7 +29,7 @@ def told(ran):
     return found
 
 
-@on_both
+@on_current
 def test_looks_go_on_without_a_host_that_does_not_answer(silent):
     bed, why = silent
     proof = told(bed.fab("validate-overlay", "--json", "-"))

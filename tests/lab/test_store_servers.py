@@ -86,7 +86,7 @@ def reaches(bed, source, target):
     return bed.lab.host(source).run(("sh", "-c", ping)).ok
 
 
-def test_one_server_becomes_three_in_place(grown):
+def check_store_grew_in_place(grown):
     grown.grew.ok()
     assert grown.grew.out.count("12 of 12 directed pairs green") == 1
     assert members(grown) == [(name, name in SERVERS) for name in NAMES]
@@ -98,14 +98,14 @@ def test_one_server_becomes_three_in_place(grown):
     assert grown.deploy().ok().out == NOTHING_TO_DO
 
 
-def test_http_is_for_the_host_itself_and_https_for_others_where_a_server_is(grown):
+def check_http_is_local(grown):
     for name in NAMES:
         bound = grown.do(name, "ss -Hltn 'sport = :8500 or sport = :8501' | awk '{ print $4 }'").split()
         own = [f"{grown.lab.host(name).address}:8501"] if name in SERVERS else []
         assert sorted(bound) == sorted(["127.0.0.1:8500", "127.0.0.1:8501", *own])
 
 
-def test_the_wire_between_servers_and_agents_shows_no_token_and_nothing_of_the_store(grown):
+def check_wire_shows_no_secret(grown):
     held = "".join(grown.do(name, f"cat {SECRETS} {ENVIRONMENT}") for name in NAMES)
     secrets = set(re.findall(r"[0-9a-f-]{36}", held))
     image = grown.wanted()["images"]["probe"]
@@ -117,7 +117,7 @@ def test_the_wire_between_servers_and_agents_shows_no_token_and_nothing_of_the_s
     assert not [secret for secret in secrets if wire.has(secret)]
 
 
-def test_certificates_are_changed_and_nothing_restarts(grown):
+def rotate_certificates(grown):
     """Engines use their own host's agent by HTTP, and agents read theirs anew."""
     started = "docker inspect -f '{{.State.StartedAt}}' consul; systemctl show -p MainPID docker"
     running = {name: grown.do(name, started) for name in NAMES}
@@ -134,7 +134,7 @@ def test_certificates_are_changed_and_nothing_restarts(grown):
     assert grown.deploy().ok().out == NOTHING_TO_DO
 
 
-def test_the_leader_is_killed_and_a_counter_loses_nothing(grown):
+def kill_the_leader(grown):
     def healthy():
         return grown.fab("store-status").status == 0
 
@@ -158,7 +158,7 @@ def test_the_leader_is_killed_and_a_counter_loses_nothing(grown):
     assert kept.acknowledged > 10 * joined["host4"]
 
 
-def test_the_host_of_the_leader_loses_power_and_containers_go_on_and_join(grown):
+def cut_power_of_the_leader(grown):
     lost = leader(grown, "host4")
     others = [name for name in NAMES if name != lost]
     pairs = [(a, b) for a in others for b in others if a != b]
@@ -202,7 +202,7 @@ def has_archive(bed, image, script):
     bed.write(bed.inventory.name, wanted)
 
 
-def test_another_host_carries_a_server_and_its_old_host_an_agent(grown):
+def move_a_server(grown):
     before = grown.living(*NAMES)
     ran = grown.fab("store-replace-server", "host2", "--by", "host4", "--yes").ok()
     assert servers(grown) == ({"host1", "host3", "host4"}, "consul:1.8.7")
@@ -214,7 +214,7 @@ def test_another_host_carries_a_server_and_its_old_host_an_agent(grown):
     drill.restart_and_reboot(grown, "host4")
 
 
-def test_a_version_too_far_is_refused_and_an_image_that_does_not_run_taken_back(grown):
+def check_bad_upgrades_change_nothing(grown):
     refused = grown.fab("store-upgrade", "--image", "busybox:1.30.1", "--yes")
     assert (refused.status, refused.said.splitlines()[:2]) == (
         4,
@@ -243,7 +243,7 @@ def test_a_version_too_far_is_refused_and_an_image_that_does_not_run_taken_back(
     assert grown.living(*NAMES) == before
 
 
-def test_an_upgrade_goes_from_server_to_server_and_engines_notice_nothing(grown):
+def upgrade_the_servers(grown):
     has_archive(grown, "consul:next", "docker tag consul:1.8.7 consul:next")
     before = grown.living(*NAMES)
     ran = grown.fab("runbook.upgrade-store", "--image", "consul:next", "--yes").ok()
@@ -259,7 +259,7 @@ def test_an_upgrade_goes_from_server_to_server_and_engines_notice_nothing(grown)
     assert grown.deploy().ok().out == NOTHING_TO_DO
 
 
-def test_a_server_is_taken_away_but_not_the_last_ones(grown):
+def remove_a_server(grown):
     ran = grown.fab("store-remove-server", "host3", "--yes").ok()
     assert ran.out.startswith("WARNING all hosts: 2 servers would run the store\n")
     assert ran.out.splitlines()[-1] == (
@@ -277,7 +277,7 @@ def test_a_server_is_taken_away_but_not_the_last_ones(grown):
     assert ": the quorum is not lost\n" in refused.said
 
 
-def test_a_quorum_that_is_lost_comes_back_from_the_server_that_is_left(grown):
+def recover_a_lost_quorum(grown):
     before = grown.living(*NAMES)
     grown.do("host4", "docker rm -f consul && docker volume rm overweave-consul")
     ran = grown.fab("runbook.recover-lost-quorum", "--from", "host1", "--yes")
@@ -290,13 +290,13 @@ def test_a_quorum_that_is_lost_comes_back_from_the_server_that_is_left(grown):
     grown.do("host3", f"docker run --rm --network overweave {grown.wanted()['images']['probe']} true")
 
 
-def test_a_part_of_the_fleet_is_not_taken_away(grown):
+def check_partial_destroy_is_refused(grown):
     refused = grown.fab("destroy-overlay", "--yes", "-H", "host1,host2,host3")
     assert refused.status == 4
     assert f"it is in an overlay whose store is at {NET}.14, which is none of the hosts given" in refused.said
 
 
-def test_containers_become_services_one_after_the_other_and_engines_notice_nothing(grown):
+def turn_containers_into_services(grown):
     before = (grown.living(*NAMES), network(grown), members(grown))
     wanted = grown.wanted()
     store = {key: value for key, value in wanted["store"].items() if key != "image"}
@@ -309,7 +309,7 @@ def test_containers_become_services_one_after_the_other_and_engines_notice_nothi
     assert grown.deploy().ok().out == NOTHING_TO_DO
 
 
-def test_a_service_is_made_an_agent_again(grown):
+def turn_a_server_into_an_agent(grown):
     grown.fab("store-remove-server", "host2", "--yes").ok()
     assert members(grown) == [(name, name in ("host1", "host4")) for name in NAMES]
     assert "raft" not in grown.do("host2", "ls /var/lib/overweave/consul")
@@ -318,8 +318,26 @@ def test_a_service_is_made_an_agent_again(grown):
     assert grown.deploy().ok().out == NOTHING_TO_DO
 
 
-def test_nothing_is_left_of_it(grown):
+def destroy_without_a_trace(grown):
     with ThreadPoolExecutor(len(NAMES)) as pool:
         list(pool.map(lambda name: grown.do(name, f"docker rm -f app-{name}"), NAMES))
     grown.fab("destroy-overlay", "--yes").ok()
     assert differences(grown.pristine, grown.state()) == []
+
+
+def test_life_cycle_of_a_store_with_three_servers(grown):
+    check_store_grew_in_place(grown)
+    check_http_is_local(grown)
+    check_wire_shows_no_secret(grown)
+    rotate_certificates(grown)
+    kill_the_leader(grown)
+    cut_power_of_the_leader(grown)
+    move_a_server(grown)
+    check_bad_upgrades_change_nothing(grown)
+    upgrade_the_servers(grown)
+    remove_a_server(grown)
+    recover_a_lost_quorum(grown)
+    check_partial_destroy_is_refused(grown)
+    turn_containers_into_services(grown)
+    turn_a_server_into_an_agent(grown)
+    destroy_without_a_trace(grown)

@@ -64,7 +64,7 @@ def healthy(bed):
     return bed.fab("store-status").status == 0
 
 
-def test_a_container_becomes_a_service_with_all_that_it_has_and_no_engine_restarts(moved):
+def check_move_kept_everything(moved):
     assert GREEN in moved.moving.ok().out
     assert (moved.living(*HOSTS), network(moved), agent(moved)) == moved.before
     assert moved.deploy().ok().out == NOTHING_TO_DO
@@ -76,7 +76,7 @@ def test_a_container_becomes_a_service_with_all_that_it_has_and_no_engine_restar
     assert its == [f"{UNIT}.service up", "-", "-"]
 
 
-def test_the_process_has_no_capabilities_and_can_write_nowhere_but_into_its_data(moved):
+def check_process_is_confined(moved):
     number = pid(moved)
     caps = moved.do("host1", f"grep -E '^Cap(Prm|Eff|Bnd|Amb)|^NoNewPrivs' /proc/{number}/status")
     assert set(caps.split()[1::2]) == {"0" * 16, "1"}
@@ -86,14 +86,14 @@ def test_the_process_has_no_capabilities_and_can_write_nowhere_but_into_its_data
     assert moved.do("host1", f"stat -c '%a %U' {DATA}") == "700 root\n"
 
 
-def test_an_engine_restarts_and_the_store_runs_on(moved):
+def restart_the_engine(moved):
     before = pid(moved)
     moved.do("host1", "systemctl restart docker")
     assert pid(moved) == before
     assert healthy(moved)
 
 
-def test_a_program_that_was_upgraded_is_started_anew(moved):
+def upgrade_the_program(moved):
     before = pid(moved)
     moved.do("host1", "cp -p /usr/bin/consul /usr/bin/consul.new && mv /usr/bin/consul.new /usr/bin/consul")
     ran = moved.deploy().ok()
@@ -102,7 +102,7 @@ def test_a_program_that_was_upgraded_is_started_anew(moved):
     assert moved.deploy().ok().out == NOTHING_TO_DO
 
 
-def test_settings_that_consul_does_not_take_stop_nothing_and_are_taken_back(moved):
+def check_bad_settings_are_rolled_back(moved):
     before = (pid(moved), moved.do("host1", "cat /etc/overweave/consul.json"))
     wanted = moved.wanted()
     bad = wanted["store"] | {"options": {"no_such_key": True}}
@@ -119,7 +119,7 @@ def test_settings_that_consul_does_not_take_stop_nothing_and_are_taken_back(move
     assert (pid(moved), moved.do("host1", "cat /etc/overweave/consul.json")) == before
 
 
-def test_it_backs_itself_up_and_its_host_boots_with_the_store_before_the_engine(moved):
+def back_up_and_reboot(moved):
     moved.do("host1", "systemctl start overweave-backup.service")
     assert "\nhost1:" in moved.fab("store-backups").ok().out
     assert moved.do("host1", "ls -A /var/backups/overweave | grep -v '[.]snap$' || true") == ""
@@ -132,7 +132,7 @@ def test_it_backs_itself_up_and_its_host_boots_with_the_store_before_the_engine(
     wait_for(lambda: moved.fab("status").status == 0, 60, "the engines to see each other")
 
 
-def test_a_service_becomes_a_container_again(moved):
+def move_back_into_a_container(moved):
     before = (network(moved), agent(moved))
     run_as(moved, "container")
     assert GREEN in moved.deploy().ok().out
@@ -140,3 +140,13 @@ def test_a_service_becomes_a_container_again(moved):
     assert moved.deploy().ok().out == NOTHING_TO_DO
     left = "ls /etc/systemd/system /var/lib/overweave | grep consul || true"
     assert moved.do("host1", left) == ""
+
+
+def test_store_becomes_a_service_and_a_container_again(moved):
+    check_move_kept_everything(moved)
+    check_process_is_confined(moved)
+    restart_the_engine(moved)
+    upgrade_the_program(moved)
+    check_bad_settings_are_rolled_back(moved)
+    back_up_and_reboot(moved)
+    move_back_into_a_container(moved)

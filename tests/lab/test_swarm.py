@@ -6,7 +6,7 @@ import re
 
 import pytest
 from tests.lab.bed import GREEN, NOTHING_TO_DO, changes, differences, load
-from tests.lab.marks import on_both, on_current
+from tests.lab.marks import CURRENT, on_both, on_current
 from tests.lab.pages import walk
 
 from overweave.lab import faults
@@ -21,12 +21,12 @@ LISTED = "docker node ls 2> /dev/null | grep -v Unreachable || :"
 """Who is there; nobody without a leader."""
 
 
-@pytest.fixture(scope="module")
-def swarm(bed):
-    bed.make_clean()
-    yield bed
-    bed.mend()
-    bed.make_clean()
+@pytest.fixture
+def swarm(clean):
+    """Clean hosts, on which no swarm stays behind: a later deployment would keep that backend."""
+    yield clean
+    clean.mend()
+    clean.make_clean()
 
 
 def test_what_would_not_be_encrypted_is_refused(swarm):
@@ -47,8 +47,7 @@ def test_services_are_not_proven_without_a_swarm(swarm):
     )
 
 
-@on_both
-def test_it_is_deployed_and_proven_and_no_engine_restarts(swarm):
+def deploy_without_an_engine_restart(swarm):
     before = swarm.pids()
     ran = swarm.deploy("--backend", "swarm").ok()
     assert GREEN in ran.out
@@ -70,8 +69,7 @@ def test_it_is_deployed_and_proven_and_no_engine_restarts(swarm):
     assert changes(state, swarm.state()) == []
 
 
-@on_both
-def test_what_looks_at_an_overlay_looks_at_this_one(swarm):
+def check_status_and_doctor(swarm):
     status = swarm.fab("status").ok().out
     assert "\nswarm, leader host1, 3 of 3 nodes ready\nnetwork: " in status, "no store, and no gossip of one"
     assert "manager leads" in status
@@ -85,8 +83,7 @@ def test_what_looks_at_an_overlay_looks_at_this_one(swarm):
     )
 
 
-@on_current
-def test_containers_of_users_reach_each_other_by_name(swarm):
+def reach_containers_by_name(swarm):
     """As the page tells it that people learn it by."""
     swarm.undo += [
         lambda: swarm.do("host1", "docker rm -f web"),
@@ -96,8 +93,7 @@ def test_containers_of_users_reach_each_other_by_name(swarm):
     swarm.mend()
 
 
-@on_both
-def test_a_network_that_nothing_on_a_worker_uses_is_proven(swarm):
+def prove_network_that_a_worker_does_not_list(swarm):
     """A worker does not list it."""
     swarm.do("host1", "docker network create -d overlay --attachable side; docker node demote host3")
     swarm.undo.append(lambda: swarm.do("host1", "docker node promote host3; docker network rm side"))
@@ -108,8 +104,7 @@ def test_a_network_that_nothing_on_a_worker_uses_is_proven(swarm):
     assert swarm.do("host1", "ls /var/lib/overweave/proven") == "overweave\n", "nobody would remove its note"
 
 
-@on_both
-def test_the_leader_loses_its_power_and_comes_back(swarm):
+def cut_power_of_the_leader(swarm):
     """The others go on; behind it all pairs are proven again without a command."""
 
     def managers():
@@ -130,8 +125,7 @@ def test_the_leader_loses_its_power_and_comes_back(swarm):
     assert load(report)["between"] == "containers that stand on the network"
 
 
-@on_both
-def test_its_certificates_and_tokens_are_made_anew_and_no_engine_restarts(swarm):
+def rotate_certificates_and_tokens(swarm):
     before = swarm.pids()
     inspect = "docker swarm ca; docker swarm join-token -q worker; docker swarm join-token -q manager"
     old = swarm.do("host1", inspect)
@@ -148,7 +142,7 @@ def test_its_certificates_and_tokens_are_made_anew_and_no_engine_restarts(swarm)
 
 
 @pytest.mark.long
-@on_both
+@on_current
 def test_the_runbook_for_secrets_replaces_its_tokens_and_its_ca(swarm):
     def secrets():
         token = swarm.do("host1", "docker swarm join-token -q worker")
@@ -160,8 +154,7 @@ def test_the_runbook_for_secrets_replaces_its_tokens_and_its_ca(swarm):
     assert secrets().isdisjoint(old)
 
 
-@on_both
-def test_a_manager_that_is_locked_is_told_and_opened(swarm):
+def lock_and_unlock_a_manager(swarm):
     locks = swarm.wanted() | {"backend": "swarm", "store": {}, "swarm": {"autolock": True}}
     assert swarm.fab("deploy-overlay", inventory=swarm.write("locks.yml", locks)).ok()
     key = swarm.folder / "swarm.key"
@@ -186,8 +179,7 @@ def test_a_manager_that_is_locked_is_told_and_opened(swarm):
     wait_for(lambda: "ENCRYPTED" not in swarm.do("host1", f"cat {KEY}"), 30, "a key in clear")
 
 
-@on_both
-def test_one_manager_goes_on_alone_where_the_others_are_lost(swarm):
+def recover_a_lost_quorum(swarm):
     """Of two managers one is gone: no majority is left. A worker, and what runs on it, stays."""
     swarm.do("host1", "docker node demote host3")
     # It stops managing at once, but would come back as a manager until it has a new certificate, 5 s later.
@@ -223,8 +215,7 @@ docker service create -d --name shop --secret password --config page --mode glob
 """
 
 
-@on_both
-def test_it_is_taken_away_and_leaves_nothing_but_what_users_have_in_the_swarm(swarm):
+def destroy_and_keep_users_services(swarm):
     def tasks():
         return [swarm.do(h.name, "docker ps -q --no-trunc --filter name=shop") for h in swarm.hosts]
 
@@ -248,3 +239,18 @@ def test_it_is_taken_away_and_leaves_nothing_but_what_users_have_in_the_swarm(sw
     for host in reversed(swarm.hosts):
         swarm.do(host.name, "docker swarm leave --force && docker network rm docker_gwbridge")
     assert differences(swarm.pristine, swarm.state()) == []
+
+
+@on_both
+def test_life_cycle_of_a_swarm(swarm):
+    deploy_without_an_engine_restart(swarm)
+    check_status_and_doctor(swarm)
+    # The page shows the output of the current engine.
+    if swarm.hosts[0].engine == CURRENT:
+        reach_containers_by_name(swarm)
+    prove_network_that_a_worker_does_not_list(swarm)
+    cut_power_of_the_leader(swarm)
+    rotate_certificates_and_tokens(swarm)
+    lock_and_unlock_a_manager(swarm)
+    recover_a_lost_quorum(swarm)
+    destroy_and_keep_users_services(swarm)

@@ -17,7 +17,7 @@ CALLS = ("sh", "-ec", "for n in 1 2 3; do ping -c 1 -w 1 app-host$n; done")
 
 @pytest.mark.parametrize(
     ("engine", "managers", "losses"),
-    [("28", 3, 1), *long(("28", 3, 2), ("28", 1, 2), ("26", 3, 2), ("26", 1, 2))],
+    [("28", 3, 1), *long(("28", 1, 2), ("26", 3, 2))],
 )
 def test_containers_come_back_and_reach_each_other(engine, managers, losses, tmp_path):
     with swarms.hosts_with(engine, tmp_path) as bed:

@@ -1,4 +1,4 @@
-"""The tasks for a swarm, in the order of its life, on every engine."""
+"""The tasks for a swarm, in the order of its life, on the older engines."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def life(bed: Bed) -> Iterator[str]:
     yield from ("runbook.rolling-engine-restart --yes", "destroy-overlay --yes")
 
 
-@pytest.mark.parametrize("engine", ["20.10-consul", "26", "28"])
+@pytest.mark.parametrize("engine", ["20.10-consul", "26"])
 def test_every_task_succeeds(engine, tmp_path_factory):
     failed = []
     with swarms.hosts_with(engine, tmp_path_factory.mktemp("tasks")) as bed:

@@ -203,7 +203,7 @@ def with_engines_anew(bed):
         pytest.param(None, SWARM, id="a swarm", marks=pytest.mark.long),
     ],
     indirect=["bed"],
-    scope="session",
+    scope="module",
 )
 def test_what_fails_last_of_all(in_use, more):
     """Behind the health gate, where all but an anchor is there."""

@@ -7,7 +7,7 @@ import re
 
 import pytest
 from tests.lab.bed import NET
-from tests.lab.marks import CURRENT, on_both
+from tests.lab.marks import CURRENT, on_both, on_current
 
 pytestmark = pytest.mark.lab
 
@@ -122,7 +122,7 @@ def test_a_healthy_way_between_two_hosts_and_the_packet_at_each_hop(shop):
 
 
 @pytest.mark.long
-@on_both
+@on_current
 def test_an_alias_and_a_port(shop):
     image = shop.wanted()["images"]["probe"]
     shop.undo.append(lambda: shop.do("host3", "docker rm -f shop-api-1"))
@@ -165,7 +165,10 @@ def test_each_fault_is_at_its_hop_and_its_remedy_mends_it(shop):
     # web still has the MAC from before, so packets go until it asks anew; then its engine looks the row up.
     gone = f"{spaces['host1']} ip neigh del {address} dev vxlan0"
     seen = f"there is no entry for {address}: host1 does not know its MAC"
+    # Or it would depend on the time since web's first packet whether its kernel asks anew during the trace.
+    shop.do("host1", f"{sandbox} ip neigh replace {address} dev eth0 lladdr {mac['db']} nud permanent")
     found = broken("host1", gone, ("host1", "neighbour row"), seen)
+    shop.do("host1", f"{sandbox} ip neigh del {address} dev eth0")
     assert found["arrives"]
     assert found["verdict"] == "the packet arrives, but a hop on its path is misconfigured"
     mended(found)

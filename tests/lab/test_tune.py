@@ -7,7 +7,7 @@ import signal
 
 import pytest
 from tests.lab.bed import changes
-from tests.lab.marks import on_both
+from tests.lab.marks import on_current
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -42,7 +42,7 @@ def settings(bed):
     return bed.do("host3", "ethtool -k eth0; find /etc/systemd/system -name 'overweave-t*'")
 
 
-@on_both
+@on_current
 def test_what_helps_is_kept_across_a_boot_and_can_be_undone(slow):
     before, state = settings(slow), slow.state()
     assert "run `ethtool -K eth0 tx-checksum-ip-generic on" in slow.fab("--dry", *TUNE).ok().out

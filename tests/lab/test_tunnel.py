@@ -6,7 +6,7 @@ import re
 import time
 
 import pytest
-from tests.contract.test_proof_watch import SEND, vxlan
+from tests.kernel.test_proof_watch import SEND, vxlan
 from tests.lab import drill
 from tests.lab.bed import GREEN, NET, NOTHING_TO_DO, SLOT, bed_of, differences, fresh
 from tests.lab.marks import CURRENT, on_both

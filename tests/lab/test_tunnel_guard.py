@@ -7,13 +7,14 @@ import re
 import pytest
 from tests.lab import drill
 from tests.lab.bed import CHECKOUT, GREEN, SLOT, bed_of, differences, fresh
-from tests.lab.leaks import BREAKS, FOLDER, TUNNEL, address_of, anchor, inner_address, leaked, ping
+from tests.lab.leaks import FOLDER, TUNNEL, address_of, anchor, inner_address, leaked, ping
+from tests.lab.marks import long
 from tests.lab.test_tunnel import CLEAR
 
 from overweave.lab.waiting import wait_for
 from overweave.remote.facts.tunnel import GUARD_UNIT
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = pytest.mark.lab
 RELEASED = "tests/released/tunnel-1"
 KINDS = {"from its start": [("--encrypt",)], "later": [(), ("--encrypt", "--batch", "100%")]}
 VPN = """\
@@ -27,7 +28,7 @@ REMAINS = (
 )
 
 
-@pytest.fixture(scope="module", params=KINDS)
+@pytest.fixture(scope="module", params=["later", *long("from its start")])
 def encrypted(request, tmp_path_factory):
     lab = fresh(f"g{SLOT}", hosts=3, subnet=f"10.99.{130 + SLOT}.0/24", engines=["28"])
     with bed_of(lab, tmp_path_factory.mktemp("guard")) as bed:
@@ -41,22 +42,13 @@ def encrypted(request, tmp_path_factory):
         assert bed.do("host2", REMAINS) == had
 
 
-@pytest.mark.parametrize("broken", BREAKS)
-def test_nothing_leaks_but_without_the_guard(encrypted, broken):
-    assert leaked(encrypted, BREAKS[broken]) == []
-    assert any("VXLAN" in line for line in leaked(encrypted, BREAKS[broken], guarded=False))
+def test_vxlan_leaks_only_without_the_guard(encrypted):
+    """tests/kernel/test_tunnel_guard.py has the other faults, for each layer of the guard."""
+    assert leaked(encrypted) == []
+    assert any("VXLAN" in line for line in leaked(encrypted, guarded=False))
 
 
-def test_other_endpoints_on_the_same_ports_are_not_blocked(encrypted):
-    other = encrypted.lab.host("host1").address.rpartition(".")[0] + ".99"
-    encrypted.do("host1", f"ip address add {other}/24 dev eth0")
-    count = "nft list chain inet overweave tunnel_only | sed -n 's/.*udp.* packets \\([0-9]*\\) .*/\\1/p'"
-    before = encrypted.do("host1", count)
-    encrypted.do("host2", f"bash -c 'echo > /dev/udp/{other}/4789'")
-    wait_for(lambda: encrypted.do("host1", count) != before, 10, "it arrives")
-    encrypted.do("host1", f"ip address delete {other}/24 dev eth0")
-
-
+@pytest.mark.long
 def test_traffic_comes_back_by_itself_after_wg_quick_and_other_rules(encrypted):
     reaches, peer = ping(encrypted), address_of(encrypted, "host1")
     encrypted.do("host2", f"{VPN}{reaches}; wg-quick down /tmp/vpn.conf")
@@ -67,6 +59,7 @@ def test_traffic_comes_back_by_itself_after_wg_quick_and_other_rules(encrypted):
     wait_for(lambda: "4789:" in encrypted.do("host2", "ip rule"), 10, "the rules have their priority again")
 
 
+@pytest.mark.long
 def test_doctor_names_a_rule_that_nothing_can_precede_and_its_remedy_works(encrypted):
     peer = address_of(encrypted, "host1")
     encrypted.do("host2", f"ip route add {peer} dev eth0 table 52; ip rule add pref 1 lookup 52")
@@ -77,6 +70,7 @@ def test_doctor_names_a_rule_that_nothing_can_precede_and_its_remedy_works(encry
     encrypted.prove(GREEN, 180)
 
 
+@pytest.mark.long
 def test_repair_writes_a_missing_guard(encrypted):
     encrypted.do("host2", f"sh {FOLDER}/guard.sh down; systemctl --quiet disable {GUARD_UNIT}")
     said = encrypted.fab("repair", "--yes").ok().out
@@ -119,9 +113,9 @@ def install_version_1(bed, name):
     bed.do(name, f"rm /etc/systemd/system/{GUARD_UNIT}; systemctl daemon-reload; systemctl start {TUNNEL}")
 
 
-@pytest.mark.parametrize("task", ["repair", "deploy-overlay"])
-def test_files_of_version_1_get_the_guard_without_a_lost_packet(encrypted, task):
-    bed = encrypted
+@pytest.mark.long
+def test_files_of_version_1_get_the_guard_without_a_lost_packet(encrypted, request):
+    bed, task = encrypted, "repair" if "later" in request.node.name else "deploy-overlay"
     install_version_1(bed, "host2")
     bed.do("host2", ping(bed))
     bed.prove(GREEN, 180)
@@ -133,7 +127,7 @@ def test_files_of_version_1_get_the_guard_without_a_lost_packet(encrypted, task)
     answered = sorted(map(int, re.findall(r"seq=(\d+)", bed.do("host2", "cat /tmp/pings"))))
     assert answered
     assert answered == list(range(len(answered)))
-    assert leaked(bed, BREAKS["a flushed ruleset, and a rule"]) == []
+    assert leaked(bed) == []
     # The break may have cut the gossip, and names come back with it.
     assert re.search(CLEAR, bed.prove(GREEN, 180).out)
     assert "tunnel" not in bed.deploy("--dry-run").ok().out

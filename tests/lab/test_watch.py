@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 
 import pytest
 from tests.lab.bed import changes
-from tests.lab.marks import on_both, on_current
+from tests.lab.marks import on_current
 
 from overweave.core.errors import DeadlineExceeded
 from overweave.lab import faults
@@ -105,7 +105,7 @@ def test_a_mixed_fleet_turns_red_and_green_in_a_terminal_and_the_journals_rememb
 
 
 @pytest.mark.long
-@on_both
+@on_current
 def test_it_probes_new_containers_and_follows_a_host_through_a_reboot(deployed):
     host3 = deployed.lab.host("host3")
     with watching(deployed) as process:

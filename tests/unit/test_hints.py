@@ -46,10 +46,9 @@ def without(text):
             yield name, node.lineno
 
 
-@pytest.mark.parametrize("path", sorted(SOURCE.rglob("*.py")), ids=lambda path: str(path.relative_to(SOURCE)))
-def test_no_error_leaves_anybody_without_a_next_step(path):
-    found = list(without(path.read_text()))
-    assert len(found) == CAUGHT.get(str(path.relative_to(SOURCE)), 0), found
+def test_no_error_leaves_anybody_without_a_next_step():
+    found = {str(path.relative_to(SOURCE)): list(without(path.read_text())) for path in SOURCE.rglob("*.py")}
+    assert {name: errors for name, errors in found.items() if len(errors) != CAUGHT.get(name, 0)} == {}
 
 
 def test_an_error_without_a_hint_is_seen():

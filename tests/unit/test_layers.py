@@ -8,8 +8,6 @@ import sys
 from functools import cache
 from pathlib import Path
 
-import pytest
-
 SOURCE = Path(__file__).parents[2] / "src" / "overweave"
 
 LAYERS = (
@@ -83,17 +81,23 @@ def test_the_root_has_few_entries_and_each_folder_a_layer():
     assert there == {"__init__.py", "py.typed"} | {name for folders in LAYERS for name in folders}
 
 
-@pytest.mark.parametrize("module", [m for m in MODULES if "/" in m])
-def test_imports_go_down(module):
-    own = module.split("/")[0]
-    others = [what for ours, what in imports(module) if ours and what.split("/")[0] != own]
-    assert [what for what in others if layer(what) >= layer(module)] == []
+def test_imports_go_down():
+    upward = [
+        (module, what)
+        for module in MODULES
+        for ours, what in imports(module)
+        if ours
+        and "/" in module
+        and what.split("/")[0] != module.split("/")[0]
+        and layer(what) >= layer(module)
+    ]
+    assert upward == []
 
 
-@pytest.mark.parametrize("module", MODULES)
-def test_third_parties_stay_at_the_edge(module):
+def test_third_parties_stay_at_the_edge():
     strays = [
-        what
+        (module, what)
+        for module in MODULES
         for ours, what in imports(module)
         if not ours and what in EDGE and not module.startswith(EDGE[what])
     ]

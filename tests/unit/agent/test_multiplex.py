@@ -29,8 +29,12 @@ class Ends:
         self.reader.start()
 
     def _write(self, data):
-        self.agent.stdin.write(data)
-        self.agent.stdin.flush()
+        try:
+            self.agent.stdin.write(data)
+            self.agent.stdin.flush()
+        except ValueError as e:
+            # A connection may outlive the stream. A closed file raises this, and a link expects a socket.
+            raise BrokenPipeError from e
 
     def _other(self, kind, _):
         if kind == GONE:

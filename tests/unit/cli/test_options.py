@@ -7,11 +7,12 @@ from pathlib import Path
 
 import fabric
 import pytest
+from invoke import Exit
 
 from overweave.cli import runbook
 from overweave.cli.collection import collect
 from overweave.cli.executor import FleetContext, cluster_task
-from overweave.cli.options import CHECKING, HELP, Options
+from overweave.cli.options import CHECKING, HELP, Options, exit_unless
 from overweave.core.errors import ConnectionProblem
 
 ROOT = Path(__file__).parents[3]
@@ -80,3 +81,10 @@ def test_a_session_takes_the_keywords_of_earlier_versions():
         c = FleetContext(fabric.Config(), task_name="task", host_names=names, own_ssh_config=True)
         with pytest.raises(ConnectionProblem), runbook.session(c, None, only_looks=True, goes_on=True):
             pytest.fail("nothing listens there")
+
+
+def test_red_result_ends_with_exit_code_1_and_a_green_one_goes_on():
+    exit_unless(True)
+    with pytest.raises(Exit) as ended:
+        exit_unless(False)
+    assert ended.value.code == 1

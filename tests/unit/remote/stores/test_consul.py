@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import datetime
 import json
 from dataclasses import replace
 
@@ -182,15 +181,17 @@ def test_options_are_merged_and_what_the_overlay_needs_stays(options):
         assert found[key].items() >= value.items()
 
 
-@pytest.mark.parametrize(
-    "value", [datetime.date(2026, 1, 1), b"x", {1: 1, "a": 2}], ids=["a date", "bytes", "keys"]
-)
-def test_options_that_are_no_json_are_refused_before_anything_is_contacted(value):
-    import yaml
+def parse_store_with_option(text):
+    return load.parse_fleet(f"hosts: [a]\nstore:\n  options:\n    x: {text}\n").store
 
-    text = yaml.safe_dump({"hosts": {"a": None}, "store": {"options": {"x": value}}})
-    try:
-        store = load.parse_fleet(text).store
-    except UsageError:
-        return
-    store_container(store)
+
+@pytest.mark.parametrize(
+    ("text", "value"), [("2026-01-01", "2026-01-01"), ("{1: 1, a: 2}", {"1": 1, "a": 2})]
+)
+def test_dates_and_numeric_keys_in_options_reach_consul_as_text(text, value):
+    assert config(parse_store_with_option(text))["x"] == value
+
+
+def test_binary_option_is_refused_with_its_line():
+    with pytest.raises(UsageError, match="line 4: !!binary means nothing here"):
+        parse_store_with_option("!!binary eA==")

@@ -7,7 +7,7 @@ import subprocess
 from contextlib import contextmanager
 from dataclasses import replace
 
-from tests.contract.spaces import PREFIX, must
+from tests.kernel.spaces import PREFIX, must
 from tests.unit.overlay.preflight.test_machines import CLEAN
 
 from overweave.core.command import Result

@@ -7,7 +7,7 @@ import os
 from dataclasses import replace
 
 import pytest
-from tests.contract.spaces import NETWORK, ONE, THREE, TWO, must
+from tests.kernel.spaces import NETWORK, ONE, THREE, TWO, must
 
 from overweave.core.parallel import Cancel
 from overweave.core.waiting import SystemClock
@@ -17,7 +17,7 @@ from overweave.overlay.proof.agents import LIGHT, AgentReport, ProbeEndpoint, ru
 from overweave.overlay.proof.matrix import Verdict
 from overweave.remote.agent import Program
 
-pytestmark = pytest.mark.lab
+pytestmark = pytest.mark.kernel
 
 PACKETS = ("icmp", "udp", "connect", "tcp", "mtu")
 BOTH = [(ONE, TWO), (TWO, ONE)]

@@ -8,8 +8,8 @@ from pathlib import Path
 
 CONFTEST = f"""\
 import sys
-sys.path.insert(0, {str(Path(__file__).parents[2])!r})
-from tests.finalizers import _ignore_finalizers_without_stack
+sys.path.insert(0, {str(Path(__file__).parents[3])!r})
+from tests.harness.finalizers import _ignore_finalizers_without_stack
 """
 TESTS = """\
 import pytest

@@ -7,7 +7,7 @@ import shutil
 import subprocess
 
 import pytest
-from tests.contract.spaces import NETWORK, ONE, PREFIX, THREE, TWO, must
+from tests.kernel.spaces import NETWORK, ONE, PREFIX, THREE, TWO, must
 
 from overweave.core.errors import Refused
 from overweave.core.parallel import Cancel
@@ -19,7 +19,7 @@ from overweave.overlay.bench.figures import MEASURES, OVERLAY, UNDERLAY, Device
 from overweave.overlay.bench.measure import Wanted, measure
 from overweave.remote.agent import NO_PYTHON, Program
 
-pytestmark = pytest.mark.lab
+pytestmark = pytest.mark.kernel
 
 INSIDE = "10.98.10"
 """Second addresses, in place of an overlay's."""

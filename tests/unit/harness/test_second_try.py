@@ -1,4 +1,4 @@
-"""Lab tests that fail get one more try, and what `scripts/test` says at its end is right in any case."""
+"""Lab tests that time out get one more try, and what `scripts/test` says at its end is right in any case."""
 
 from __future__ import annotations
 
@@ -7,16 +7,20 @@ import subprocess
 import sys
 from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 CONFTEST = f"""\
 import sys
 sys.path.insert(0, {str(ROOT)!r})
-from tests.second_try import pytest_addoption, pytest_configure
+pytest_plugins = ["tests.harness.second_try"]
 """
 HEAD = """\
 import os, pathlib, time
 import pytest
+from overweave.lab.waiting import wait_for
 lab = pytest.mark.lab
+
+def time_out(is_late):
+    wait_for(lambda: not is_late, 0, "bad luck")
 
 def first(name):
     path = pathlib.Path(__file__).with_name(name)
@@ -27,12 +31,12 @@ def first(name):
 @pytest.fixture
 def left_behind():
     yield
-    assert not first("behind")
+    time_out(first("behind"))
 
 """
 SETTINGS = "[pytest]\nmarkers =\n    lab: on hosts\n    long: long\naddopts = -ra -m 'not long'\n"
 GOOD = "def test_good(): pass\n"
-UNLUCKY = "@lab\ndef test_unlucky(): assert not first('one'), 'bad luck'\n"
+UNLUCKY = "@lab\ndef test_unlucky(): time_out(first('one'))\n"
 
 
 def run(folder, files, *words, workers=0):
@@ -62,44 +66,40 @@ def test_what_passes_alone_is_listed_and_counted_as_passed(tmp_path):
     files = {
         "test_one.py": GOOD + UNLUCKY,
         "test_behind.py": "@lab\ndef test_behind(left_behind): pass\n",
-        # Each of its tests goes on where the one before it has ended.
-        "lab/test_swarm.py": """\
-@lab
-def test_begin():
-    os.environ["BEGUN"] = "1"
-
-@lab
-def test_next():
-    assert os.environ["BEGUN"]
-    assert not first("next")
-""",
     }
     status, flaky, count, said = run(tmp_path, files)
-    assert (status, count) == (0, "5 passed"), said
-    expected = ["lab/test_swarm.py::test_next", "test_behind.py::test_behind", "test_one.py::test_unlucky"]
+    assert (status, count) == (0, "3 passed"), said
+    expected = ["test_behind.py::test_behind", "test_one.py::test_unlucky"]
     assert sorted(flaky) == expected, said
     assert "bad luck" in (tmp_path / "build/flaky.txt").read_text()
     status, flaky, count, said = run(tmp_path, files)
-    assert (status, flaky, count) == (0, [], "5 passed"), said
+    assert (status, flaky, count) == (0, [], "3 passed"), said
     assert not (tmp_path / "build/flaky.txt").exists()
 
 
 def test_other_failures_stay(tmp_path):
     """One that fails again, one that needs no hosts, and one that kills its worker; another runs it then."""
     files = {
-        "test_one.py": GOOD + UNLUCKY + "@lab\ndef test_bad(): assert False\n",
-        "test_two.py": "def test_needs_no_hosts(): assert not first('two')\n",
+        "test_one.py": GOOD + UNLUCKY + "@lab\ndef test_bad(): time_out(True)\n",
+        "test_two.py": "def test_needs_no_hosts(): time_out(first('two'))\n",
         "test_three.py": "@lab\ndef test_kills(): assert not first('three') or os._exit(3)\n",
     }
     status, flaky, count, said = run(tmp_path, files, workers=2)
     assert (status, flaky, count) == (1, ["test_one.py::test_unlucky"], "3 failed, 3 passed"), said
 
 
+def test_wrong_result_gets_no_second_try(tmp_path):
+    status, flaky, count, said = run(
+        tmp_path, {"test_it.py": "@lab\ndef test_it(): assert not first('it')\n"}
+    )
+    assert (status, flaky, count) == (1, [], "1 failed"), said
+
+
 def test_more_than_a_handful_is_no_bad_luck(tmp_path):
-    many = "@lab\n@pytest.mark.parametrize('n', range(6))\ndef test_it(n): assert not first(str(n))\n"
+    many = "@lab\n@pytest.mark.parametrize('n', range(6))\ndef test_it(n): time_out(first(str(n)))\n"
     status, flaky, count, said = run(tmp_path, {"test_it.py": many})
     assert (status, flaky, count) == (1, [], "6 failed")
-    assert "none: 6 failed on hosts, and 5 at most get one" in said
+    assert "none: 6 timed out, and 5 at most get one" in said
 
 
 def test_a_run_that_stops_early_has_not_passed(tmp_path):
@@ -120,7 +120,7 @@ def test_it(hosts):
         pathlib.Path(__file__).with_name("cleaned").unlink()
         os.kill(os.getppid(), 2)
         time.sleep(500)
-    assert False
+    time_out(True)
 """
     status, flaky, count, said = run(tmp_path, {"test_it.py": text})
     assert (status, flaky, count) == (2, [], "1 failed"), said

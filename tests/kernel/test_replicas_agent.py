@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 
 import pytest
-from tests.contract.spaces import ONE, THREE, TWO
+from tests.kernel.spaces import ONE, THREE, TWO
 
 from overweave.agent.replicas import LARGE_PORT, PORT, SIZE
 from overweave.backends.swarm.services.large import judge_answer
@@ -14,7 +14,7 @@ from overweave.core.waiting import SystemClock
 from overweave.overlay.agent_stages import READY, StagedReport, reaches
 from overweave.remote.agent import Program
 
-pytestmark = pytest.mark.lab
+pytestmark = pytest.mark.kernel
 FETCH = """\
 import socket, sys
 with socket.create_connection((sys.argv[1], int(sys.argv[2])), 10) as sock:

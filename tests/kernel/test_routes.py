@@ -6,15 +6,15 @@ from dataclasses import replace
 from ipaddress import IPv6Interface
 
 import pytest
-from tests.contract.kernel import HOST, alone, summary
 from tests.golden.site import Site, inventory_of
+from tests.kernel.lone_host import HOST, alone, summary
 from tests.unit.overlay.doctor.swarmed import SwarmOverlay
 
 from overweave.overlay.flows import in_vpn
 from overweave.overlay.preflight import routes
 from overweave.remote.facts.interfaces import Interface
 
-pytestmark = pytest.mark.lab
+pytestmark = pytest.mark.kernel
 
 VPN = """
 ip tuntap add tailscale0 mode tun

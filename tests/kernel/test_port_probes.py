@@ -6,8 +6,8 @@ import shutil
 from types import SimpleNamespace
 
 import pytest
-from tests.contract.spaces import ONE, THREE, TWO
-from tests.contract.test_proof_agent import drop, running
+from tests.kernel.spaces import ONE, THREE, TWO
+from tests.kernel.test_proof_agent import drop, running
 
 from overweave.core.parallel import Cancel
 from overweave.core.waiting import SystemClock
@@ -17,7 +17,7 @@ from overweave.networks.trace.model import Space
 from overweave.networks.trace.port import UDP, Port, PortCheck, send_datagrams
 from overweave.overlay.syn_probes import CLOSED, OPEN, Netns, Request, SynProbe, send_probes
 
-pytestmark = pytest.mark.lab
+pytestmark = pytest.mark.kernel
 
 TOKEN = "0123456789abcdef"
 OWN = "/proc/self/ns/net"

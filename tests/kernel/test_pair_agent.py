@@ -7,7 +7,7 @@ import shutil
 import signal
 
 import pytest
-from tests.contract.spaces import ONE, PREFIX, THREE, TWO, Space, must
+from tests.kernel.spaces import ONE, PREFIX, THREE, TWO, Space, must
 
 from overweave.agent.pairs import BYE, DONE, READY, UNDERLAY
 from overweave.core.parallel import Cancel
@@ -18,7 +18,7 @@ from overweave.remote.facts.between.measure import measure
 from overweave.remote.facts.between.paths import Listen
 from overweave.remote.facts.between.report import Port, Report
 
-pytestmark = pytest.mark.lab
+pytestmark = pytest.mark.kernel
 
 TCP, UDP = Port("tcp", 7946), Port("udp", 7946)
 GOSSIP = (Listen(TCP, frozenset({"dockerd"})), Listen(UDP, frozenset({"dockerd"})))

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from tests.contract.spaces import ONE, PREFIX, THREE, TWO, must
+from tests.kernel.spaces import ONE, PREFIX, THREE, TWO, must
 
 from overweave.core.parallel import Cancel
 from overweave.core.waiting import SystemClock
 from overweave.remote.facts.between.path_mtu import Bottleneck, find_bottleneck
 
-pytestmark = pytest.mark.lab
+pytestmark = pytest.mark.kernel
 
 
 def bottleneck(spaces, *pairs):

@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 
 import pytest
-from tests.contract.spaces import ONE, THREE, TWO, must
-from tests.contract.test_proof_agent import running
+from tests.kernel.spaces import ONE, THREE, TWO, must
+from tests.kernel.test_proof_agent import running
 from tests.oldest_python import PYTHON
 
 from overweave.remote.agent import bundle
 
-pytestmark = pytest.mark.lab
+pytestmark = pytest.mark.kernel
 
 SERVERS = """\
 import socket

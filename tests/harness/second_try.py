@@ -1,8 +1,8 @@
-"""A second try for lab tests: their hosts share one busy machine, and one of thousands may be unlucky.
+"""A pytest plugin that gives a lab test a second try if it ran out of time, and never after a wrong result.
 
-`scripts/test` asks for it with --second-try. What failed on hosts is run once more when all else has
-ended, in a process of its own, which boots fresh hosts. If it passes then, it counts as passed and is listed
-as flaky.
+Lab hosts share one machine, which something else may keep busy. With --second-try, such a test is run once
+more when all else has ended, in a process of its own with fresh hosts. If it passes then, it counts as passed
+and is listed as flaky.
 """
 
 from __future__ import annotations
@@ -14,25 +14,28 @@ from pathlib import Path
 
 import pytest
 
+from overweave.core.errors import DeadlineExceeded
+
 HANDFUL = 5
 """With more to run again, something is wrong that is no bad luck."""
 
-STORIES = ("deploy", "differential", "engines", "etcd", "hosts", "store_servers", "store_service", "swarm")
-"""Lab test files in which a test goes on where the one before it has ended: all of the file is run again."""
+TIMEOUTS = (DeadlineExceeded, subprocess.TimeoutExpired)
 
 KEPT = Path("build/flaky.txt")
 """How each flaky test failed, in the checkout."""
 
 
-def again(name: str) -> str:
-    """What has to be run again for a test that has failed."""
-    file = name.partition("::")[0]
-    return file if any(file.endswith(f"lab/test_{story}.py") for story in STORIES) else name
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item, call):
+    report = yield
+    is_timeout = call.excinfo is not None and call.excinfo.errisinstance(TIMEOUTS)
+    report.may_retry = is_timeout and item.get_closest_marker("lab") is not None
+    return report
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
-        "--second-try", action="store_true", help="run up to 5 failed lab tests once more, alone"
+        "--second-try", action="store_true", help="run up to 5 lab tests that timed out once more, alone"
     )
 
 
@@ -52,8 +55,8 @@ class SecondTry:
         self.told: list[str] = []
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        # A test that a worker died in has no keywords: it never came to its end, and that is a failure.
-        if report.failed and "lab" in report.keywords:
+        # A test that a worker died in has no such attribute: it never came to its end, and that is a failure.
+        if report.failed and getattr(report, "may_retry", False):
             self.failed.setdefault(report.nodeid, []).append(report)
 
     @pytest.hookimpl(trylast=True)
@@ -61,14 +64,13 @@ class SecondTry:
         """Behind xdist's, which ends the workers."""
         if exitstatus != pytest.ExitCode.TESTS_FAILED or session.shouldfail or session.shouldstop:
             return
-        units = {again(name): [it for it in self.failed if again(it) == again(name)] for name in self.failed}
-        if len(units) > HANDFUL:
-            self.told.append(f"none: {len(units)} failed on hosts, and {HANDFUL} at most get one")
+        if len(self.failed) > HANDFUL:
+            self.told.append(f"none: {len(self.failed)} timed out, and {HANDFUL} at most get one")
             return
         try:
-            for unit, names in units.items():
-                if self.passes(unit):
-                    self.flaky += [report for name in names for report in self.failed[name]]
+            for name, reports in self.failed.items():
+                if self.passes(name):
+                    self.flaky += reports
         except KeyboardInterrupt:
             session.exitstatus = pytest.ExitCode.INTERRUPTED
         else:
@@ -116,7 +118,7 @@ class SecondTry:
             how = "\n".join(f"{report.nodeid}\n{report.longreprtext}\n" for report in self.flaky)
             self.kept.parent.mkdir(exist_ok=True)
             self.kept.write_text(how)
-            terminalreporter.section(f"failed at first, and passed alone; {KEPT} has this, too")
+            terminalreporter.section(f"timed out at first, and passed alone; {KEPT} has this, too")
             terminalreporter.write_line(how)
             for name in dict.fromkeys(report.nodeid for report in self.flaky):
                 terminalreporter.write_line(f"flaky: {name}")

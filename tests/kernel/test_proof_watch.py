@@ -5,14 +5,14 @@ from __future__ import annotations
 import contextlib
 
 import pytest
-from tests.contract.spaces import ONE, TWO
+from tests.kernel.spaces import ONE, TWO
 
 from overweave.core.parallel import Cancel
 from overweave.core.waiting import SystemClock
 from overweave.overlay.proof.matrix import Traffic
 from overweave.overlay.proof.watch import Encryption, watching
 
-pytestmark = pytest.mark.lab
+pytestmark = pytest.mark.kernel
 
 # An Ethernet frame with an IPv4 packet: TCP from 10.0.1.2 to 10.0.1.3, port 80.
 FRAME = "02420a00010302420a00010208004500002800004000400600000a0001020a0001039c400050" + "00" * 16

@@ -8,12 +8,12 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.contract.spaces import NETWORK, ONE
+from tests.kernel.spaces import NETWORK, ONE
 
 from overweave.core.command import Result
 from overweave.remote.facts import dns
 
-pytestmark = pytest.mark.lab
+pytestmark = pytest.mark.kernel
 
 
 @pytest.fixture

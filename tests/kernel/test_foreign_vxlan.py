@@ -5,14 +5,14 @@ from __future__ import annotations
 import re
 
 import pytest
-from tests.contract.kernel import HOST, alone, summary
 from tests.golden.site import Site, inventory_of
+from tests.kernel.lone_host import HOST, alone, summary
 from tests.unit.overlay.doctor.swarmed import SwarmOverlay
 
 from overweave.core.command import query
 from overweave.core.model import VNIS_OPTION
 
-pytestmark = pytest.mark.lab
+pytestmark = pytest.mark.kernel
 
 
 @pytest.fixture

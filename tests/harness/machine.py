@@ -1,0 +1,94 @@
+"""What each test needs of the machine, what the machine lacks, and how that is installed."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+from functools import cache
+
+from overweave.lab import requirements
+
+UNIT, KERNEL, LAB, LONG = TIERS = "unit", "kernel", "lab", "long"
+
+KERNEL_PROGRAMS = {
+    "ip": "iproute2",
+    "iptables": "iptables",
+    "nft": "nftables",
+    "nsenter": "util-linux",
+}
+LAB_PROGRAMS = {**requirements.PACKAGES, **requirements.BUILD_PACKAGES}
+PROGRAMS_BY_TEST = {
+    "browser/": {"chromium": "chromium", "chromedriver": "chromium-driver"},
+    "unit/test_vagrant.py": {
+        "vagrant": "vagrant",
+        "/usr/share/vagrant-plugins/plugins.d/vagrant-libvirt.json": "vagrant-libvirt",
+    },
+    "unit/cli/test_completion.py.*zsh": {"zsh": "zsh"},
+    "unit/cli/test_completion.py.*fish": {"fish": "fish"},
+    # It unpacks Debian's Prometheus.
+    "test_alerts.py": {"apt-get": "apt"},
+    "unit/remote/ssh/|unit/cli/test_vagrant_option": {"ssh": "openssh-client"},
+    "unit/inventory/test_(ansible|recognise|ssh_config|vagrant_program)": {"ssh": "openssh-client"},
+    "unit/test_package.py|test_released.py|test_routed_upgrade.py": {"git": "git"},
+    "test_other_swarms.py.*external_authority": {"cfssl": "golang-cfssl"},
+    "lab/test_upgrade.py": {"patchelf": "patchelf"},
+    "lab/test_apparmor.py": {"qemu-system-x86_64": "qemu-system-x86"},
+}
+"""Patterns of test ids, the programs or files that these tests need, and the Debian package of each."""
+
+
+def find_tier(item):
+    """Return the tier of a test, by its marks."""
+    return next((tier for tier in (LONG, LAB, KERNEL) if item.get_closest_marker(tier)), UNIT)
+
+
+def list_missing_packages(item):
+    programs = {}
+    for mark, needed in ((KERNEL, KERNEL_PROGRAMS), (LAB, LAB_PROGRAMS)):
+        programs |= needed if item.get_closest_marker(mark) else {}
+    for pattern, needed in PROGRAMS_BY_TEST.items():
+        programs |= needed if re.search(pattern, item.nodeid) else {}
+    return requirements.missing_packages(programs, _is_installed)
+
+
+def find_missing_privilege(item):
+    """Say what a test lacks that no installation can supply; "" for nothing."""
+    needs_namespaces = item.get_closest_marker(KERNEL) or item.get_closest_marker(LAB)
+    return _find_missing_privilege() if needs_namespaces else ""
+
+
+def find_obstacle(item):
+    """Say what this machine lacks to run a test; "" for nothing."""
+    if privilege := find_missing_privilege(item):
+        return privilege
+    if packages := list_missing_packages(item):
+        return f"the Debian packages {', '.join(packages)}"
+    if item.get_closest_marker(LAB) and (features := _list_missing_features()):
+        return f"the kernel features {', '.join(features)}"
+    return ""
+
+
+def install_packages(items):
+    """Install what these tests lack, if this is root with apt. What is still missing is reported later."""
+    allowed = (item for item in items if not find_missing_privilege(item))
+    packages = sorted({package for item in allowed for package in list_missing_packages(item)})
+    if packages and os.geteuid() == 0 and shutil.which("apt-get"):
+        for words in (("update",), ("install", "-y", "--no-install-recommends", *packages)):
+            subprocess.run(("apt-get", "-q", *words), env=os.environ | {"DEBIAN_FRONTEND": "noninteractive"})
+        _is_installed.cache_clear()
+
+
+@cache
+def _is_installed(program):
+    return os.path.exists(program) if program.startswith("/") else shutil.which(program) is not None
+
+
+@cache
+def _find_missing_privilege():
+    missing = requirements.find_missing_privilege()
+    return missing.name if missing else ""
+
+
+_list_missing_features = cache(requirements.list_missing_features)

@@ -1,0 +1,99 @@
+"""A pytest plugin that skips the tests that this machine can't run, and ends with a table of the tiers."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections import Counter
+
+import pytest
+from tests.harness import machine
+
+from overweave.lab import image, packages, recipe
+
+LACKS = "this machine lacks "
+REQUIRE_ALL = "OVERWEAVE_REQUIRE_ALL"
+"""If this variable is set, as in CI, a test that can't run is a failure."""
+
+
+def pytest_addoption(parser):
+    parser.addoption("--install", action="store_true", help="only install what the selected tests need")
+
+
+def pytest_configure(config):
+    config.pluginmanager.register(Summary())
+
+
+def pytest_itemcollected(item):
+    tier = machine.find_tier(item)
+    item.add_marker(tier)
+    item.user_properties.append(("tier", tier))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtestloop(session):
+    if not session.config.getoption("install") or session.testsfailed:
+        return None
+    machine.install_packages(session.items)
+    # It is imported only if one of the collected files needs it.
+    if oldest_python := sys.modules.get("tests.oldest_python"):
+        oldest_python.install()
+    obstacles = Counter((machine.find_tier(item), machine.find_obstacle(item)) for item in session.items)
+    lines = [_describe_obstacle(*key, count) for key, count in obstacles.items() if key[1]]
+    if lines and os.environ.get(REQUIRE_ALL):
+        pytest.exit("\n".join((f"{REQUIRE_ALL} is set, and some tests can't run", *lines)), 1)
+    for line in lines:
+        print(line)
+    # A lab builds its own image when it needs one, but in a whole run that would starve the other labs.
+    is_whole_run = session.config.args_source != pytest.Config.ArgsSource.ARGS
+    if is_whole_run and {(machine.LAB, ""), (machine.LONG, "")} & obstacles.keys():
+        packages.ensure(print)
+        for engine in recipe.RECIPES:
+            image.ensure(engine, print)
+    return True
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    if obstacle := machine.find_obstacle(item):
+        skip_for_lack_of(obstacle)
+
+
+def skip_for_lack_of(what):
+    if os.environ.get(REQUIRE_ALL):
+        pytest.fail(LACKS + what, pytrace=False)
+    pytest.skip(LACKS + what)
+
+
+class Summary:
+    """Counts from the tests' reports, because with several workers the main process sees no test itself."""
+
+    def __init__(self):
+        self.ran, self.seconds, self.not_run = Counter(), Counter(), Counter()
+
+    def pytest_runtest_logreport(self, report):
+        tier = dict(report.user_properties).get("tier")
+        self.seconds[tier] += report.duration
+        if report.skipped and LACKS in str(report.longrepr):
+            self.not_run[tier, report.longrepr[2].partition(LACKS)[2]] += 1
+        elif report.when == "call":
+            self.ran[tier] += 1
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_terminal_summary(self, terminalreporter):
+        yield
+        if self.ran or self.not_run:
+            terminalreporter.section("tiers")
+            for tier in machine.TIERS:
+                for line in self._describe_tier(tier) or [f"{tier}: not selected"]:
+                    terminalreporter.write_line(line)
+
+    def _describe_tier(self, tier):
+        lines = [_describe_obstacle(*key, count) for key, count in self.not_run.items() if key[0] == tier]
+        if self.ran[tier]:
+            lines.insert(0, f"{tier}: {self.ran[tier]} run, in {self.seconds[tier]:.0f} s over all workers")
+        return lines
+
+
+def _describe_obstacle(tier, obstacle, count):
+    return f"{tier}: {count} NOT RUN, because {LACKS}{obstacle}"

@@ -1,0 +1,87 @@
+"""A stateful fake of the part of Docker's API that the agent reads. Its containers are real namespaces."""
+
+from __future__ import annotations
+
+import json
+import os
+import socketserver
+import threading
+from contextlib import contextmanager, suppress
+from http.server import BaseHTTPRequestHandler
+
+from tests.kernel.namespaces import Namespace
+
+NETWORK = "overweave"
+
+
+class Container(Namespace):
+    def __init__(self, stack, name, addresses, labels, aliases):
+        super().__init__(stack)
+        self.id, self.name, self.labels, self.aliases = os.urandom(32).hex(), name, labels, aliases
+        self.address, self.address6 = self.addresses = addresses
+        self.port, self.health = f"veth{self.id[:7]}", ""
+
+    def describe(self):
+        """Return the fields of both the list of containers and the inspection of one."""
+        endpoint = {
+            "NetworkID": NETWORK,
+            "EndpointID": self.id[::-1],
+            "IPAddress": self.address,
+            "GlobalIPv6Address": self.address6,
+            "Aliases": self.aliases,
+        }
+        return {
+            "Id": self.id,
+            "Name": f"/{self.name}",
+            "Names": [f"/{self.name}"],
+            "Status": f"Up 1 second ({self.health})" if self.health else "Up 1 second",
+            "State": {"Pid": self.pid, "Health": {"Status": self.health} if self.health else None},
+            "Config": {"Labels": self.labels},
+            "NetworkSettings": {"Ports": {}, "Networks": {NETWORK: endpoint}},
+        }
+
+
+class Requests(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def handle(self):
+        with suppress(ConnectionError):
+            super().handle()
+
+    def do_GET(self):
+        if self.path.startswith("/events"):
+            self.server.listeners.append(self.connection)
+            self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n")
+            self.rfile.read()
+            return
+        answers = {f"/containers/{one.id}/json": one.describe() for one in self.server.containers.copy()}
+        answers["/containers/json"] = list(answers.values())
+        body = json.dumps(answers.get(self.path)).encode()
+        self.send_response_only(200 if self.path in answers else 404)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+class Engine(socketserver.ThreadingUnixStreamServer):
+    daemon_threads = True
+
+    def __init__(self, path):
+        super().__init__(str(path), Requests)
+        self.containers, self.listeners = [], []
+
+    def announce(self, action, container, **attributes):
+        event = {"Action": action, "Actor": {"ID": container.id, "Attributes": attributes}}
+        for listener in self.listeners.copy():
+            with suppress(OSError):
+                listener.sendall(json.dumps(event).encode() + b"\n")
+
+
+@contextmanager
+def serving(server):
+    with server:
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        try:
+            yield server
+        finally:
+            server.shutdown()

@@ -1,0 +1,148 @@
+"""Two hosts of a routed network with their real agents, and an outsider on their LAN. There is no Docker."""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+import json
+import shlex
+import signal
+import subprocess
+from contextlib import suppress
+
+from tests.kernel.engine import NETWORK, Container, Engine, serving
+from tests.kernel.namespaces import Namespace
+from tests.oldest_python import PYTHON
+from tests.unit.agent.test_policy import rules_of
+
+from overweave.agent.policy import GATE_FILE, POLICY_FILE, policy_text
+from overweave.agent.routed_config import BRIDGE, VXLAN, Config, Member
+from overweave.agent.routed_errors import RUN_FOLDER, STATE
+from overweave.lab.waiting import wait_for
+from overweave.remote.agent import bundle
+from overweave.remote.facts.routed import CONFIG, KEY, PROGRAM
+
+MEMBERS = tuple(Member(n, f"host{n}", f"192.0.2.{n}", f"2001:db8::{n}") for n in (1, 2))
+RANGES = ("10.211.0.0/16", "fd4f:5700::/48")
+OUTSIDER, OUTSIDER6, VXLAN_PORT = "192.0.2.9", "2001:db8::9", 8472
+AGENT = (PYTHON, "-I", "-S", PROGRAM, CONFIG, KEY)
+# The host's files go into layers that end with it. The last line is what an engine does.
+SETUP = f"""\
+for folder in /etc /var/lib; do
+  mkdir -p /run/upper$folder /run/work$folder
+  mount -t overlay -o lowerdir=$folder,upperdir=/run/upper$folder,workdir=/run/work$folder none $folder
+done
+mkdir -p $(dirname {PROGRAM} {GATE_FILE}) {RUN_FOLDER} /run/docker/netns
+rm -f /etc/resolv.conf; echo nameserver {OUTSIDER} > /etc/resolv.conf
+ip link add {BRIDGE} up address 02:00:00:00:00:01 type bridge
+echo 1 | tee /proc/sys/net/ipv4/ip_forward /proc/sys/net/ipv6/conf/all/forwarding
+"""
+
+
+class Host(Namespace):
+    def __init__(self, stack, config, outsider):
+        super().__init__(stack)
+        self.config, self.address, self.agent = config, config.own.address, None
+        self.slices, self.gateways = config.slices(config.number), config.gateways(config.number)
+        self.numbers = itertools.count(2)
+        self.connect("eth0", outsider, config.own.name)
+        outsider.sh(f"ip link set {config.own.name} master lan")
+        self.sh(
+            SETUP
+            + _configure("eth0", (self.address, config.own.address6), (OUTSIDER, OUTSIDER6))
+            + _configure(BRIDGE, self.gateways)
+        )
+        for path, text in ((PROGRAM, bundle("routed")), (CONFIG, config.text()), (KEY, "k" * 64)):
+            self.find_file(path).write_text(text)
+        self.engine = stack.enter_context(serving(Engine(self.find_file("/run/docker.sock"))))
+        stack.callback(self.stop_agent)
+
+    def find_file(self, path):
+        return self.root / path.lstrip("/")
+
+    def start_agent(self):
+        self.find_file(STATE).unlink(missing_ok=True)
+        self.agent = subprocess.Popen((*self.enter, "setpriv", "--pdeathsig", "KILL", *AGENT))
+
+    def stop_agent(self):
+        if self.agent:
+            self.agent.terminate()
+            self.agent.wait(30)
+        self.agent = None
+
+    def run_agent(self, verb):
+        return self.sh(shlex.join((*AGENT, verb))).strip()
+
+    def read_state(self):
+        assert self.agent.poll() is None, "the agent has ended"
+        with suppress(FileNotFoundError, ValueError):
+            return json.loads(self.find_file(STATE).read_text())
+        return {}
+
+    def await_agent(self):
+        """Wait until the agent hears its peer, has no error, and enforces the policy that is on disk."""
+        policy = self.find_file(POLICY_FILE)
+        digest = hashlib.sha256(policy.read_bytes() if policy.exists() else b"").hexdigest()
+        wanted = {"unheard": {}, "policy": digest, "errors": {}}
+        wait_for(lambda: self.read_state() == wanted, 30, f"the state {wanted}")
+
+    def write_policy(self, policy):
+        self.find_file(POLICY_FILE).write_text(policy_text(rules_of(policy)))
+        self.find_file(GATE_FILE).touch()
+        if not policy:
+            self.sh(f"rm {POLICY_FILE} {GATE_FILE}")
+        if self.agent:
+            self.agent.send_signal(signal.SIGHUP)
+
+    def run(self, name, labels=None, *, aliases=(), addresses=(), health=""):
+        """Start a container, in the order in which an engine does that."""
+        number = next(self.numbers)
+        addresses = addresses or tuple(str(own[number]) for own in self.slices)
+        container = Container(self.stack, name, addresses, labels or {}, aliases)
+        container.health, path = health, f"/run/docker/netns/{container.port}"
+        self.connect(container.port, container, "eth0")
+        self.sh(
+            f"touch {path}; mount --bind /proc/{container.pid}/ns/net {path}\n"
+            f"ip link set {container.port} master {BRIDGE}; ip neigh flush dev {BRIDGE}"
+        )
+        container.sh(_configure("eth0", addresses, self.gateways))
+        self.engine.containers.append(container)
+        self.engine.announce("start", container)
+        return container
+
+    def remove(self, container):
+        self.sh(f"ip link delete {container.port}")
+        self.engine.containers.remove(container)
+        self.engine.announce("die", container)
+
+
+class Fleet:
+    """The outsider is the hosts' default router, and sends what is for the containers to host1."""
+
+    def __init__(self, stack, mode=VXLAN):
+        self.outsider = Namespace(stack)
+        self.outsider.address = OUTSIDER
+        routers = (MEMBERS[0].address, MEMBERS[0].address6)
+        bridge = "ip link add lan up address 02:00:00:00:00:09 type bridge\n"
+        self.outsider.sh(bridge + _configure("lan", (OUTSIDER, OUTSIDER6), routers))
+        config = Config(NETWORK, *RANGES, 24, mode, VXLAN_PORT, 1450, 1, MEMBERS, interface="eth0")
+        self.hosts = [Host(stack, config._replace(number=one.number), self.outsider) for one in MEMBERS]
+        self.host1, self.host2 = self.hosts
+
+    def start_agents(self):
+        for host in self.hosts:
+            host.start_agent()
+        for host in self.hosts:
+            host.await_agent()
+        return self
+
+    def set_policy(self, policy):
+        for host in self.hosts:
+            host.write_policy(policy)
+        for host in self.hosts:
+            host.await_agent()
+
+
+def _configure(interface, addresses, routers=()):
+    lines = [f"ip address add {one}/{64 if ':' in one else 24} dev {interface}\n" for one in addresses]
+    return "".join((*lines, *(f"ip route add default via {one}\n" for one in routers)))
