@@ -79,5 +79,6 @@ nav:
   - Contribute:
       - contributing/architecture.md
       - contributing/extend.md
+      - contributing/tests.md
       - contributing/lab.md
       - contributing/decisions.md
