@@ -129,7 +129,7 @@ FAULTS = [
     # Bad checksums take UDP, too.
     Fault(
         "checksum",
-        "host3",
+        "from host3",
         **rules_of("host3", f"OUTPUT {INNER_TCP} -j DROP", f"OUTPUT {INNER_UDP} -j DROP"),
     ),
     Fault(

@@ -209,6 +209,7 @@ def test_an_open_store_is_closed_in_place_under_users_containers(deployed):
     assert deployed.do("host2", f"curl -sf 'http://{deployed.lab.host('host1').address}:8500{LISTED}'")
     probe = images["images"]["probe"]
     run = f"docker run -d --name app --restart always --network overweave {probe} sleep 9999"
+    deployed.undo.append(lambda: deployed.do("host2", "docker rm -f app"))
     wait_for(lambda: deployed.lab.host("host2").run(("sh", "-c", run)).ok, 60, "a container to run")
     out = deployed.deploy().ok().out
     assert "6 of 6 directed pairs green" in out
@@ -249,6 +250,7 @@ def test_certificates_and_their_authority_are_changed_under_users_containers(dep
     image = deployed.wanted()["images"]["probe"]
     run = f"docker run -d --name used --restart always --network overweave {image} sleep 9999"
     deployed.do("host2", run)
+    deployed.undo.append(lambda: deployed.do("host2", "docker rm -f used"))
     network = "docker network inspect -f '{{.Id}}' overweave"
     before, old, pids = deployed.do("host1", network), files(deployed), deployed.pids()
     key = deployed.do("host1", f"grep encrypt {SECRETS}")

@@ -12,6 +12,7 @@ import socket
 import subprocess
 import tarfile
 import threading
+from contextlib import suppress
 from dataclasses import dataclass, field
 from urllib.parse import parse_qs, urlsplit
 
@@ -119,7 +120,7 @@ def engine(server):
         near, far = socket.socketpair()
 
         def serve():
-            with far:
+            with far, suppress(ConnectionError):
                 type("One", (Engine,), {"state": server})(far, ("", 0), None)
 
         threading.Thread(target=serve, daemon=True).start()

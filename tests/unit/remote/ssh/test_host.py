@@ -6,7 +6,7 @@ import os
 import socket
 import sys
 import threading
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 
 import fabric
 import pytest
@@ -92,7 +92,7 @@ def echo():
     with socket.create_server(("127.0.0.1", 0)) as listening:
 
         def serve():
-            with listening.accept()[0] as client:
+            with suppress(OSError), listening.accept()[0] as client:
                 while data := client.recv(100):
                     client.sendall(data)
 
