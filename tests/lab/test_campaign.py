@@ -23,6 +23,7 @@ SHORT = {
     "queries to the resolver untracked",
     "bridge ports isolated",
     "TTL of 1",
+    "VXLAN device down",
     "/etc/hosts has a stale address of a peer",
     "container admits only its port",
     "DNAT deleted, docker-proxy takes over",
@@ -46,7 +47,7 @@ def judged(bed, faults, roles=ROLES):
 @on_current
 def test_a_short_campaign(deployed):
     broke = judged(deployed, [fault for fault in (*FAULTS, *HARMLESS) if fault.name in SHORT])
-    assert len(broke) == 8
+    assert len(broke) == 9
     assert not [one.fault.name for one in broke if not one.named]
 
 

@@ -66,13 +66,14 @@ def entries(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def devices(live: Live, places: Places) -> Iterator[Fault]:
-    """A device that is down has also lost its neighbour entries. They come back with the first packets."""
+    """Find VXLAN devices that are down. They lose their neighbour entries, which only old engines restore."""
     for network in live.networks.values():
         for host in live.hosts:
             for space, device, _ in _devices(network, live, host):
                 if not device.up:
                     seen = f"vxlan device {device.name} of {network.name} is down"
-                    fix = f"`nsenter --net={FOLDER}/{space.name} ip link set {device.name} up` on the host"
+                    command = f"nsenter --net={FOLDER}/{space.name} ip link set {device.name} up"
+                    fix = f"`{command}` on the host; then `fab repair` restores its neighbour entries"
                     yield Fault(error("vxlan.down", seen, matters=DOWN, fix=fix, host=host))
 
 

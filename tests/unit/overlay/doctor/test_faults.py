@@ -558,7 +558,10 @@ def test_a_vxlan_device_that_is_down_is_told_with_the_command(overlay):
         "host1",
         "vxlan device vxlan0 of overweave is down",
     )
-    assert its.fix == f"`nsenter --net=/var/run/docker/netns/{SPACE} ip link set vxlan0 up` on the host"
+    assert its.fix == (
+        f"`nsenter --net=/var/run/docker/netns/{SPACE} ip link set vxlan0 up` on the host; "
+        "then `fab repair` restores its neighbour entries"
+    )
 
 
 def test_an_engine_out_of_the_gossip_whose_address_is_gone_is_not_healthy(overlay):
