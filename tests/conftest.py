@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
+# Commands buffer their output for users, so they must do that here, too.
+os.environ.pop("PYTHONUNBUFFERED", None)
 # Or Hypothesis imports all of trio, which Selenium brings, in each run.
 os.environ["HYPOTHESIS_NO_PLUGINS"] = "1"
 

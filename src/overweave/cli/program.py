@@ -158,9 +158,12 @@ class Program(Fab):  # type: ignore[misc]
         if self.args.complete.value:
             self._complete()
         try:
-            with self._explained():
-                super().parse_cleanup()
-            sys.stdout.flush()
+            try:
+                with self._explained():
+                    super().parse_cleanup()
+            finally:
+                # A list and a help end with `Exit`, while their text may still be in the buffer.
+                sys.stdout.flush()
         except BrokenPipeError:
             # The reader has closed the pipe, as `head` does. At its end, Python would flush once more and
             # fail.
