@@ -108,7 +108,8 @@ def test_a_hole_is_red_in_check_in_the_monitor_and_in_watch(fleet):
     with_monitors(fleet)
     spoil_agent(fleet, "host2")
     ran, report, _ = check(fleet)
-    assert (ran.status, report["findings"]) == (1, [])
+    findings = [(one["check"], one["severity"]) for one in report["findings"]]
+    assert (ran.status, findings) == (1, [("routed.program", "warning")])
     assert ran.out.splitlines()[-1].startswith("NOT healthy: the policy has a hole")
     assert [(one["check"], one["hosts"]) for one in report["failures"]] == [("policy.forbidden", ["host2"])]
     wait_for(lambda: gauge(fleet, "host2", "healthy") == "0", 60, "a red monitor")

@@ -14,7 +14,7 @@ State = dict[str, list[str]]
 
 IPTABLES = ("iptables", "ip6tables")
 QUERIES = {
-    "links": "ip -o link; bridge -o -d link | sed 's/port_\\(id\\|no\\) [^ ]*//g' | sort; tc qdisc",
+    "links": "ip -o link; bridge -o -d link | sed -E 's/(port_(id|no)|n_groups) [^ ]*//g' | sort; tc qdisc",
     "addresses": "ip -o -4 address",
     "rules": "ip rule; ip xfrm policy",
     "routes": "ip route | sed 's/ linkdown//' | sort",
