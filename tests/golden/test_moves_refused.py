@@ -16,9 +16,8 @@ from .test_plans import deployed
 
 
 def finding_lines(site):
-    return [
-        f"{finding.where}: {finding.line}" if finding.where else finding.line for finding in findings(site)
-    ]
+    found = (finding for finding in findings(site) if finding.check != "move.restart")
+    return [f"{finding.where}: {finding.line}" if finding.where else finding.line for finding in found]
 
 
 def with_networks(site, *networks):
@@ -45,6 +44,12 @@ RESERVED = (
 
 def test_a_fleet_that_can_be_moved_is_told_only_what_a_swarm_can_not_have():
     assert finding_lines(movers().site()) == [RESERVED]
+
+
+@pytest.mark.parametrize(("version", "warned"), [("20.10.5", ["host1"]), ("20.10.24", [])])
+def test_only_container_of_a_host_on_a_network_gets_a_warning_on_old_engines(version, warned):
+    site = with_engine(movers().site(), "host1", version=version)
+    assert [finding.host for finding in findings(site) if finding.check == "move.restart"] == warned
 
 
 NETWORKS = [

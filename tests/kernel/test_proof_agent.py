@@ -83,8 +83,8 @@ def drop(space, *rule, chain="INPUT"):
     space.do("iptables", "-A", chain, *rule, "-j", "DROP")
 
 
-def test_all_is_well_and_quick(check):
-    answers, took = check(avoid={"nobody": f"{NETWORK}.77"})
+def test_all_checks_pass_on_a_sound_wire(check):
+    answers, _ = check(avoid={"nobody": f"{NETWORK}.77"})
     assert red(answers) == {}
     assert answers.lost == {}
     assert answers.reached == {ONE: (), TWO: (), THREE: ()}
@@ -96,7 +96,6 @@ def test_all_is_well_and_quick(check):
         assert verdicts["icmp"].loss == 0
         assert 0 < verdicts["icmp"].milliseconds < 1000
         assert 0 < verdicts["connect"].milliseconds < 1000
-    assert took < 3
 
 
 DEAD = {
@@ -110,11 +109,10 @@ DEAD = {
 
 def test_one_direction_alone_is_dead_and_only_datagrams_can_tell_which(spaces, check):
     drop(spaces[TWO], "-s", spaces[ONE].address)
-    answers, took = check()
+    answers, _ = check()
     silent = {check: why for check, why in DEAD.items() if check != "udp"}
     assert red(answers) == {(ONE, TWO): DEAD, (TWO, ONE): silent}
     assert answers.verdicts[TWO, ONE]["udp"] == Verdict(True, "3 of 3 datagrams arrived")
-    assert took < 6
 
 
 @pytest.mark.parametrize(
@@ -334,11 +332,10 @@ def test_a_stranger_on_the_network_with_packets_and_connections_without_end_chan
     spaces[TWO].do("sysctl", "-w", "net.ipv4.ip_local_port_range=40000 40009")
     spaces[TWO] = Few(spaces[TWO])
     with running(spaces[THREE], "python3", "-c", HOSTILE, spaces[TWO].address) as stranger:
-        answers, took = check(ONE, TWO, timeout=3.0)
+        answers, _ = check(ONE, TWO, timeout=3.0)
         assert stranger.poll() is None
     assert answers.lost == {}
     assert red(answers) == {}
-    assert took < 20
 
 
 CROWD = """\

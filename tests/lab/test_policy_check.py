@@ -12,6 +12,7 @@ from tests.lab import policies, routed
 from tests.lab.bed import load
 from tests.lab.test_monitor import METRICS, alarms, await_healthy, gauge
 
+from overweave.agent.policy import GATE_FILE, POLICY_FILE
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
@@ -193,9 +194,10 @@ def test_no_policy_and_no_change_of_it_or_of_the_containers_raises_an_alarm(flee
 @pytest.mark.long
 def test_monitors_notice_that_their_policies_differ(fleet):
     with_monitors(fleet)
-    path, tell = f"{FOLDER}/policy.json", f"systemctl restart {AGENT}"
-    fleet.do("host2", f"mv {path} {path}.aside; {tell}")
-    fleet.undo.append(lambda: fleet.do("host2", f"mv {path}.aside {path}; {tell}"))
+    # With its gate, a host without the policy's file would close everything.
+    each = f"for path in {POLICY_FILE} {GATE_FILE}; do mv {{}}; done; systemctl restart {AGENT}"
+    fleet.do("host2", each.format("$path $path.aside"))
+    fleet.undo.append(lambda: fleet.do("host2", each.format("$path.aside $path")))
     quiet = alarms(fleet)
     for host in HOSTS:
         wait_for(lambda host=host: gauge(fleet, host, "healthy") == "0", 120, "a red monitor")
