@@ -206,9 +206,12 @@ class Rounds:
 
 def _as_allowed(expected: Expectations | None, source: Endpoint, to: Endpoint) -> Endpoint | None:
     """The target with only the ports that the source may reach; None if there is none, or that is unknown."""
+    # Each host applies its own rules to both ends, also to one that its own host lists without terms.
+    if source.policy != to.policy:
+        return None
     if not (source.terms or to.terms):
         return to
-    if not expected or source.policy != to.policy:
+    if not expected:
         return None
     ports = tuple(port for port in to.ports or (DISCARD,) if not expected.denial(source, to, port))
     return to._replace(ports=to.ports and ports) if ports else None

@@ -14,6 +14,7 @@ from overweave.agent.expectations import UNTESTED, Deployed, Expectations
 from overweave.agent.grace import identity
 from overweave.agent.policy import Policy, policy_text, terms_of
 from overweave.agent.records import Endpoint, Listing, encode, parse
+from overweave.agent.rounds import _as_allowed
 from overweave.agent.trial_rounds import ROLLOUT_SECONDS, TrialRounds
 from overweave.agent.trials import between, trials
 
@@ -147,6 +148,13 @@ def test_a_host_with_other_rules_is_not_probed_and_is_reported_if_that_lasts():
         rounds.other_policies(own, *at) for at in ((other, 0), (other, late), (same, late), (other, late))
     ]
     assert [[result.target_host for result in its] for its in seen] == [[], ["host2"], [], []]
+
+
+def test_container_without_terms_is_probed_only_if_its_host_has_the_same_policy():
+    expected = expecting(WEB_TO_DB)
+    source, target = endpoint(expected, "cache"), endpoint(expected, "db", 2)
+    assert _as_allowed(expected, source, target) == target
+    assert _as_allowed(expected, source, target._replace(policy="")) is None
 
 
 def test_only_the_terms_of_the_policy_leave_a_host_however_long_they_are():
