@@ -39,7 +39,7 @@ class Place:
         return self.writer.engine
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def lab_hosts(tmp_path_factory):
     """Connected hosts of a lab of one host, and its inventory."""
     lab = fresh(f"c{SLOT}", hosts=1, subnet=f"10.98.{150 + SLOT}.0/24")
@@ -112,7 +112,7 @@ class Greeting:
         pass
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def lab_store(lab_hosts):
     """A Consul on the host of the lab, with a leader."""
     from overweave.core.waiting import SystemClock, wait_until

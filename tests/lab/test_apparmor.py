@@ -4,24 +4,18 @@ machine. It needs Debian's qemu-system-x86."""
 from __future__ import annotations
 
 import shlex
-import shutil
 from ipaddress import IPv4Interface
 
 import pytest
 from tests.lab.bed import SLOT, bed_of, fresh
-from tests.lab.virtual import QEMU, virtual_machine
+from tests.lab.virtual import virtual_machine
 
 from overweave.core.render import script
 from overweave.overlay.tunnel.phases import files_for
 from overweave.remote.facts.tunnel import FOLDER, UNIT, question
 from overweave.remote.facts.tunnel_files import Entry, Settings
 
-pytestmark = [
-    pytest.mark.lab,
-    pytest.mark.long,
-    pytest.mark.timeout(3600),
-    pytest.mark.skipif(not shutil.which(QEMU), reason="needs qemu-system-x86"),
-]
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 SECONDS = 1200
 # Without a limit, because the kernel drops audit messages that come fast.
 ENFORCE = "sysctl -q kernel.printk_ratelimit=0; apparmor_parser --replace /etc/apparmor.d/wg"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from tests.lab import swarms
+from tests.lab import drill, swarms
 from tests.lab.bed import Bed
 
 from overweave.lab.waiting import wait_for
@@ -35,7 +35,7 @@ def life(bed: Bed) -> Iterator[str]:
     yield "unlock-swarm --key FILE"
     wait_for(lambda: bed.do("host1", "docker ps -qf name=overweave-anchor"), 60, "the anchor")
     at = f"{swarms.LAN}.22"
-    bed.do("host2", f"ip address add {at}/32 dev eth0; ip route add {swarms.LAN}.0/25 dev eth0 src {at}")
+    drill.add_address(bed, "host2", at)
     wanted["hosts"]["host2"]["advertise"], wanted["swarm"]["autolock"] = at, False
     bed.write(bed.inventory.name, wanted)
     yield "replace-address host2 --yes"

@@ -140,7 +140,9 @@ def three(request, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("three", ["etcd", "swarm"], indirect=True)
 def test_each_backend_moves_in_boots_and_moves_out(three):
+    """The first test of this file moves a fleet with Consul."""
     three.deploy().ok()
     with counting(three, "host1", ["host2", "host3"]) as counter:
         with without_loss(counter, "into the tunnel"):

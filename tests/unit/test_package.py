@@ -15,6 +15,7 @@ from email.parser import Parser
 from pathlib import Path
 
 import pytest
+from tests.harness.tiers import skip_for_lack_of
 
 from overweave import __version__
 
@@ -145,7 +146,7 @@ def test_later_versions_of_python_have_all_tasks(version, dist, tasks, tmp_path)
     # Where pyenv has the versions, it offers only the chosen one.
     own = os.environ | {"PYENV_VERSION": version, "VIRTUAL_ENV": str(tmp_path)}
     if subprocess.run((uv, "python", "find", version), env=own, capture_output=True).returncode:
-        pytest.skip(f"Python {version} is not on this machine")
+        skip_for_lack_of(f"Python {version}")
     for words in (
         ("venv", "--clear", "--python", version, tmp_path),
         ("pip", "install", *dist.glob("*.whl")),
