@@ -42,6 +42,7 @@ nav:
       - watch.md
       - bench.md
       - playbooks.md
+      - upgrading.md
   - Fix:
       - troubleshooting.md
       - check.md
