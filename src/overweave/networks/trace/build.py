@@ -27,6 +27,10 @@ BETWEEN_HOSTS = (
     "open UDP {port} between the hosts, in both directions: a firewall, a security group or a hypervisor "
     "between them drops it (moby#33416)"
 )
+BETWEEN_DIRECT_HOSTS = (
+    "let the containers' addresses pass between the hosts: these packets are not encapsulated, and a "
+    "firewall or a check of source addresses between the hosts drops them"
+)
 AFTER_INTERFACE = (
     "let UDP {port} in on {host}: its firewall drops what its interface has received (moby#33416)"
 )
@@ -184,13 +188,16 @@ def _with_loss(path: TracedPath, capture: Capture, port: int, *, reply: bool, si
         if not hop.wire or hop.space in capture.failed:
             continue
         if not any(size in (0, sight.length) for sight in capture.seen(hop.space, hop.index, reply=reply)):
-            lost = hop.with_problem(_lost(hop, last, port, "reply" if reply else "request"))
+            is_direct = all(other.kind is not Kind.VXLAN for other in path.hops)
+            lost = hop.with_problem(
+                _lost(hop, last, port, "reply" if reply else "request", is_direct=is_direct)
+            )
             return replace(path, hops=(*path.hops[:at], lost, *path.hops[at + 1 :]))
         last = hop
     return None
 
 
-def _lost(hop: Hop, last: Hop | None, port: int, what: str) -> Problem:
+def _lost(hop: Hop, last: Hop | None, port: int, what: str, *, is_direct: bool) -> Problem:
     if last is None:
         if what == "request":
             return Problem(
@@ -204,7 +211,7 @@ def _lost(hop: Hop, last: Hop | None, port: int, what: str) -> Problem:
         )
     seen = f"the {what} was seen at {last.name} ({last.space.host}) but did not arrive here"
     if hop.kind is Kind.UNDERLAY and last.kind is Kind.UNDERLAY:
-        fix = BETWEEN_HOSTS
+        fix = BETWEEN_DIRECT_HOSTS if is_direct else BETWEEN_HOSTS
     elif hop.kind is Kind.VXLAN and last.kind in (Kind.UNDERLAY, Kind.TUNNEL):
         fix = AFTER_INTERFACE
     else:

@@ -528,6 +528,14 @@ def test_a_capture_finds_the_hop_at_which_packets_are_lost(requests, replies, at
     assert sum(len(h.problems) for its in found.ways for h in its.hops) == 1
 
 
+def test_loss_between_hosts_without_vxlan_does_not_blame_the_vxlan_port():
+    trace = traced(DEAD, DEAD)
+    hops = tuple(hop for hop in trace.there.hops if hop.kind is not Kind.VXLAN)
+    direct = replace(trace, there=replace(trace.there, hops=hops))
+    found = with_capture(direct, Capture(tuple(sights(direct, requests=3, replies=0))), 4789)
+    assert found.broken.problems[0].fix.startswith("let the containers' addresses pass between the hosts")
+
+
 def test_large_packets_are_looked_for_where_small_ones_pass():
     trace = traced(SMALL, SMALL)
     every = sights(trace, requests=8, replies=8) + sights(trace, requests=4, replies=0, length=1450)
