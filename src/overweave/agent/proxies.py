@@ -43,7 +43,14 @@ def _running() -> dict[tuple[str, int], Target]:
                 program.endswith("docker-proxy")
                 and flags["-proto"] == "tcp"
                 and is_ip(flags["-container-ip"])
+                and _is_in_host_network(pid)
             ):
                 target = Target(flags["-container-ip"], int(flags["-container-port"]) & 0xFFFF)
                 found[flags["-host-ip"], int(flags["-host-port"])] = target
     return found
+
+
+def _is_in_host_network(pid: str) -> bool:
+    """Tell the host's proxies from those of an engine inside a container. Each network namespace has its
+    own inode for this file, which needs no right to trace the process, as /proc/PID/ns/net would."""
+    return os.path.samefile(f"/proc/{pid}/net/dev", "/proc/thread-self/net/dev")
