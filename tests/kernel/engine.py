@@ -11,6 +11,8 @@ from http.server import BaseHTTPRequestHandler
 
 from tests.kernel.namespaces import Namespace
 
+from overweave.agent.records import ROUTED_LABEL
+
 NETWORK = "overweave"
 
 
@@ -20,6 +22,7 @@ class Container(Namespace):
         self.id, self.name, self.labels, self.aliases = os.urandom(32).hex(), name, labels, aliases
         self.address, self.address6 = self.addresses = addresses
         self.port, self.health = f"veth{self.id[:7]}", ""
+        self.sandbox, self.published = f"/run/docker/netns/{self.port}", {}
 
     def describe(self):
         """Return the fields of both the list of containers and the inspection of one."""
@@ -35,9 +38,24 @@ class Container(Namespace):
             "Name": f"/{self.name}",
             "Names": [f"/{self.name}"],
             "Status": f"Up 1 second ({self.health})" if self.health else "Up 1 second",
-            "State": {"Pid": self.pid, "Health": {"Status": self.health} if self.health else None},
-            "Config": {"Labels": self.labels},
-            "NetworkSettings": {"Ports": {}, "Networks": {NETWORK: endpoint}},
+            "State": {
+                "Pid": self.pid,
+                "Running": True,
+                "StartedAt": "2020-01-01T00:00:00Z",
+                "Health": {"Status": self.health} if self.health else None,
+            },
+            "Config": {"Labels": self.labels, "Hostname": self.id[:12]},
+            "HostConfig": {},
+            "ResolvConfPath": str(self.root / "run/resolv.conf"),
+            "HostsPath": str(self.root / "run/hosts"),
+            "NetworkSettings": {
+                "SandboxKey": self.sandbox,
+                "Ports": {
+                    f"{inner}/tcp": [{"HostIp": "0.0.0.0", "HostPort": str(outer)}]
+                    for outer, inner in self.published.items()
+                },
+                "Networks": {NETWORK: endpoint},
+            },
         }
 
 
@@ -56,6 +74,7 @@ class Requests(BaseHTTPRequestHandler):
             return
         answers = {f"/containers/{one.id}/json": one.describe() for one in self.server.containers.copy()}
         answers["/containers/json"] = list(answers.values())
+        answers |= {"/networks": [self.server.network], f"/networks/{NETWORK}": self.server.network}
         body = json.dumps(answers.get(self.path)).encode()
         self.send_response_only(200 if self.path in answers else 404)
         self.send_header("Content-Length", str(len(body)))
@@ -66,9 +85,10 @@ class Requests(BaseHTTPRequestHandler):
 class Engine(socketserver.ThreadingUnixStreamServer):
     daemon_threads = True
 
-    def __init__(self, path):
+    def __init__(self, path, subnet):
         super().__init__(str(path), Requests)
         self.containers, self.listeners = [], []
+        self.network = {"Name": NETWORK, "Driver": "bridge", "Labels": {ROUTED_LABEL: subnet}}
 
     def announce(self, action, container, **attributes):
         event = {"Action": action, "Actor": {"ID": container.id, "Attributes": attributes}}

@@ -55,6 +55,12 @@ class Namespace:
         with self.entered():
             return socket.socket(*kind)
 
+    def listen(self, port):
+        """Accept TCP connections of both families, until the test ends."""
+        with self.entered():
+            server = socket.create_server(("", port), family=socket.AF_INET6, dualstack_ipv6=True)
+        return self.stack.enter_context(server)
+
     def connect(self, name, other, other_name):
         """Lay a cable from the interface ``name`` to another namespace."""
         self.sh(f"ip link add {name} up type veth peer {other_name} netns {other.pid}")

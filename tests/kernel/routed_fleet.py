@@ -39,6 +39,20 @@ echo 1 | tee /proc/sys/net/ipv4/ip_forward /proc/sys/net/ipv6/conf/all/forwardin
 """
 
 
+class Program:
+    def __init__(self, process):
+        self.process = process
+
+    def ask(self, *request):
+        print(json.dumps(request), file=self.process.stdin, flush=True)
+        return self.read_answer()
+
+    def read_answer(self):
+        _, kind, text = self.process.stdout.readline().split(maxsplit=2)
+        assert kind != "failed", text
+        return json.loads(text)
+
+
 class Host(Namespace):
     def __init__(self, stack, config, outsider):
         super().__init__(stack)
@@ -54,7 +68,7 @@ class Host(Namespace):
         )
         for path, text in ((PROGRAM, bundle("routed")), (CONFIG, config.text()), (KEY, "k" * 64)):
             self.find_file(path).write_text(text)
-        self.engine = stack.enter_context(serving(Engine(self.find_file("/run/docker.sock"))))
+        self.engine = stack.enter_context(serving(Engine(self.find_file("/run/docker.sock"), RANGES[0])))
         stack.callback(self.stop_agent)
 
     def find_file(self, path):
@@ -72,6 +86,13 @@ class Host(Namespace):
 
     def run_agent(self, verb):
         return self.sh(shlex.join((*AGENT, verb))).strip()
+
+    def start_program(self, name, *arguments):
+        """Start one of the programs that the tool sends over ssh. It ends with the test."""
+        self.find_file(f"/run/{name}.py").write_text(bundle(name))
+        command = (*self.enter, PYTHON, "-I", "-S", f"/run/{name}.py", "token", *arguments)
+        process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        return Program(self.stack.enter_context(process))
 
     def read_state(self):
         assert self.agent.poll() is None, "the agent has ended"
@@ -99,13 +120,15 @@ class Host(Namespace):
         number = next(self.numbers)
         addresses = addresses or tuple(str(own[number]) for own in self.slices)
         container = Container(self.stack, name, addresses, labels or {}, aliases)
-        container.health, path = health, f"/run/docker/netns/{container.port}"
+        container.health, path = health, container.sandbox
         self.connect(container.port, container, "eth0")
         self.sh(
             f"touch {path}; mount --bind /proc/{container.pid}/ns/net {path}\n"
             f"ip link set {container.port} master {BRIDGE}; ip neigh flush dev {BRIDGE}"
         )
-        container.sh(_configure("eth0", addresses, self.gateways))
+        container.sh(
+            f"ip link set eth0 mtu {self.config.mtu}\n" + _configure("eth0", addresses, self.gateways)
+        )
         self.engine.containers.append(container)
         self.engine.announce("start", container)
         return container

@@ -1,68 +1,28 @@
 """The agent answers for the fleet's names, and leaves all others to the engine. dnspython is the client."""
 
-import socketserver
-
 import dns.message
 import dns.query
 import dns.reversename
-import dns.rrset
 import pytest
-from tests.kernel.engine import serving
+from tests.kernel.resolvers import (
+    UPSTREAM,
+    add_engine_resolver,
+    await_answer,
+    look_up,
+    serve_upstream,
+)
 from tests.kernel.routed_fleet import OUTSIDER
 
 from overweave.lab.waiting import wait_for
 from overweave.remote.facts.routed import KEY
 
 pytestmark = pytest.mark.kernel
-RESOLVER, UPSTREAM = "127.0.0.11", "198.51.100.53"
-"""The engine's address in a container, and what any server but the agent answers here."""
 TRANSPORTS = (dns.query.udp, dns.query.tcp)
-# As an engine leads port 53 to its own sockets.
-TRANSLATE = f"""\
-nft 'add table ip engine; add chain ip engine out {{ type nat hook output priority -100; }}
-add rule ip engine out ip daddr {RESOLVER} meta l4proto {{ tcp, udp }} th dport 53 dnat to {RESOLVER}:5353'
-"""
-
-
-def answer_anything(query):
-    response = dns.message.make_response(query)
-    response.answer.append(dns.rrset.from_text(query.question[0].name, 1, "IN", "A", UPSTREAM))
-    return response
-
-
-class Datagrams(socketserver.DatagramRequestHandler):
-    def handle(self):
-        self.wfile.write(answer_anything(dns.message.from_wire(self.packet)).to_wire())
-
-
-class Streams(socketserver.BaseRequestHandler):
-    def handle(self):
-        dns.query.send_tcp(self.request, answer_anything(dns.query.receive_tcp(self.request)[0]))
-
-
-def serve_upstream(namespace, address):
-    with namespace.entered():
-        for server in (socketserver.UDPServer(address, Datagrams), socketserver.TCPServer(address, Streams)):
-            namespace.stack.enter_context(serving(server))
-
-
-def look_up(namespace, name, kind="A", transport=dns.query.udp, server=RESOLVER):
-    with namespace.entered():
-        response = transport(dns.message.make_query(name, kind), server, timeout=15)
-    return {record.to_text() for records in response.answer for record in records}
-
-
-def await_answer(namespace, name, *addresses, **options):
-    wait_for(lambda: look_up(namespace, name, **options) == {*addresses}, 30, f"{name} as {addresses}")
 
 
 @pytest.fixture
 def client(fleet):
-    container = fleet.host1.run("client")
-    container.sh(TRANSLATE)
-    serve_upstream(container, (RESOLVER, 5353))
-    await_answer(container, "client", container.address)
-    return container
+    return add_engine_resolver(fleet.host1.run("client"))
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)

@@ -1,0 +1,142 @@
+"""The hosts' part of `check` finds the containers, probes what they use, and names what fails."""
+
+import subprocess
+
+import pytest
+from tests.kernel.namespaces import assert_arrives
+from tests.kernel.resolvers import RESOLVER, UPSTREAM, add_engine_resolver, await_answer, serve_upstream
+from tests.kernel.routed_fleet import MEMBERS, OUTSIDER, RANGES
+from tests.kernel.test_policy import DB, WEB
+
+from overweave.agent.records import KINDS, Host, Result, Settings, Target, decode
+from overweave.agent.routed_config import POLICY_TABLE
+
+pytestmark = pytest.mark.kernel
+HOSTS = tuple(Host(one.name, one.address, 22, one.address) for one in MEMBERS)
+TARGETS = (Target(OUTSIDER, 443), Target("api.example", 443))
+# What an engine does for egress and for a published port.
+MASQUERADE = f"iptables -t nat -A POSTROUTING -s {RANGES[0]} -o eth0 -j MASQUERADE"
+PUBLISH = """\
+sysctl -qw net.ipv4.conf.all.route_localnet=1
+iptables -t nat -A POSTROUTING -s 127.0.0.1 -d {0} -j MASQUERADE
+for chain in PREROUTING OUTPUT; do iptables -t nat -A $chain -p tcp --dport 8080 -j DNAT --to {0}:80; done
+"""
+
+
+@pytest.fixture
+def site(fleet):
+    """The fleet with `web` on host1, `db` with a published port on host2, and servers outside."""
+    fleet.web = add_engine_resolver(fleet.host1.run("web", WEB))
+    fleet.db = add_engine_resolver(fleet.host2.run("db", DB, aliases=["postgres"]))
+    fleet.db.listen(80)
+    fleet.db.published[8080] = 80
+    fleet.host2.sh(PUBLISH.format(fleet.db.address))
+    fleet.outsider.sh(f"ip address add {UPSTREAM} dev lo")
+    fleet.outsider.listen(443)
+    serve_upstream(fleet.outsider, (OUTSIDER, 53))
+    for host in fleet.hosts:
+        host.sh(MASQUERADE)
+    for source, target in ((fleet.web, fleet.db), (fleet.db, fleet.web)):
+        await_answer(source, target.name, target.address)
+        assert_arrives(source, target, target.address6)
+    return fleet
+
+
+def measure(site, kinds=KINDS):
+    """Return the results of one round on both hosts."""
+    programs = {host.config.own.name: host.start_program("check") for host in site.hosts}
+    listings = {
+        name: program.ask("start", Settings(name, HOSTS, TARGETS), "", kinds)[0]
+        for name, program in programs.items()
+    }
+    results = []
+    for name, program in programs.items():
+        others = {other: listing for other, listing in listings.items() if other != name}
+        results += decode(Result, program.ask("measure", others))
+    return results
+
+
+def list_problems(results):
+    return {(one.check, one.source or one.source_host, one.problem) for one in results if one.problem}
+
+
+def test_healthy_fleet_passes_every_kind_of_probe(site):
+    results = measure(site)
+    assert list_problems(results) == set()
+    checks = ("peers.reach", "names.lookup", "egress.fleet", "egress.names", "egress.target")
+    assert {(one.check, one.source or one.source_host) for one in results} == {
+        *((check, container) for check in checks for container in ("web", "db")),
+        ("ports.local", "host2"),
+        ("ports.remote", "host1"),
+    }
+
+
+def test_lost_large_packets_are_told_from_a_dead_peer(site):
+    site.db.sh("iptables -A INPUT -p tcp --syn -j DROP")
+    site.web.sh("iptables -A INPUT -m length --length 1000: -j DROP")
+    assert list_problems(measure(site, ["peers"])) == {
+        ("peers.reach", "web", f"no answer from {site.db.address}:80"),
+        ("peers.size", "db", "packets of 1450 bytes are lost, and small ones arrive"),
+    }
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "problem"),
+    [
+        ("hosts", "10.211.9.9 db", "its /etc/hosts gives 10.211.9.9 for db"),
+        ("resolv.conf", "nameserver 127.0.0.9", f"its resolv.conf lacks Docker's resolver {RESOLVER}"),
+        ("resolv.conf", f"nameserver {OUTSIDER}", f"db.overweave resolves to {UPSTREAM}"),
+        ("resolv.conf", f"nameserver {RESOLVER}\nsearch corp", "with ndots:1, search domains come first"),
+    ],
+    ids=["stale entry", "dead resolver", "other resolver", "search domain"],
+)
+def test_names_are_resolved_with_the_files_of_the_container(site, file, text, problem):
+    (site.web.root / "run" / file).write_text(text)
+    ((check, source, seen),) = list_problems(measure(site, ["names"]))
+    assert (check, source) == ("names.lookup", "web")
+    assert problem in seen
+
+
+def test_failed_egress_says_whether_the_host_reaches_the_target(site):
+    site.host1.sh("iptables -t mangle -A FORWARD -o eth0 -j DROP")
+    site.outsider.sh(f"iptables -A INPUT -s {site.host1.address} -d {UPSTREAM} -j DROP")
+    assert list_problems(measure(site, ["egress"])) == {
+        ("egress.fleet", "web", f"no answer from {site.host2.address}:22, which its host reaches"),
+        ("egress.target", "web", f"no answer from {OUTSIDER}:443, which its host reaches"),
+        ("egress.target", "web", f"no answer from {UPSTREAM}:443, which its host can't reach either"),
+    }
+
+
+def show_proxy(namespace, target):
+    """Start a process with the command line of a docker-proxy for port 8080."""
+    flags = f"-proto tcp -host-ip 0.0.0.0 -host-port 8080 -container-ip {target} -container-port 80"
+    words = ("docker-proxy", "-c", "read end", *flags.split())
+    with namespace.entered():
+        namespace.stack.enter_context(subprocess.Popen(words, executable="bash", stdin=subprocess.PIPE))
+
+
+def test_published_port_without_nat_passes_only_with_a_proxy_of_the_host(site):
+    site.host2.sh("iptables -t nat -F OUTPUT")
+    site.host2.listen(8080)
+    # As with Docker in Docker, whose proxies are among the host's processes.
+    show_proxy(site.db, site.db.address)
+    assert list_problems(measure(site, ["ports"])) == {
+        ("ports.local", "host2", f"{address}:8080 leads to a program of the host")
+        for address in (site.host2.address, "127.0.0.1")
+    }
+    show_proxy(site.host2, site.db.address)
+    assert list_problems(measure(site, ["ports"])) == set()
+
+
+def test_policy_raises_no_alarm_until_its_rules_are_gone(site):
+    only_outsider = [{"to": {"range": f"{OUTSIDER}/32"}, "ports": ["tcp/443"]}]
+    site.set_policy(
+        [{"to": {"label": "role=db"}, "allow": []}, {"from": {"label": "role=web"}, "allow": only_outsider}]
+    )
+    assert list_problems(measure(site)) == set()
+    for host in site.hosts:
+        host.stop_agent()
+        host.sh(f"nft list tables | sed -n '/ {POLICY_TABLE}$/s/^/delete /p' | nft -f -")
+    problems = list_problems(measure(site, ["policy"]))
+    assert {check for check, _, _ in problems} == {"policy.forbidden"}
+    assert any(source == "web" and f"reaches {site.db.address}:80," in seen for _, source, seen in problems)

@@ -1,0 +1,28 @@
+"""Preflight tries the packet filters of a routed network on the host's kernel, and leaves nothing."""
+
+import os
+
+import pytest
+from tests.kernel.routed_fleet import Fleet
+
+from overweave.agent.routed_config import VXLAN
+from overweave.agent.routed_trial import GUARD, IPV6, NAMES, POLICY, WITH_BGP
+
+pytestmark = pytest.mark.kernel
+
+
+def run_trial(host):
+    return host.start_program("routed_trial", VXLAN, IPV6, POLICY, WITH_BGP).read_answer()
+
+
+def test_trial_passes_and_changes_no_rule_of_the_host(stack):
+    host = Fleet(stack).host1
+    assert run_trial(host) == [{}, "", os.uname().release]
+    assert host.sh("nft list ruleset") == ""
+
+
+def test_trial_names_the_filters_that_a_broken_nft_can_not_load(stack):
+    host = Fleet(stack).host1
+    host.sh('mount --bind /bin/false "$(command -v nft)"')
+    failures, _, _ = run_trial(host)
+    assert failures.keys() == {GUARD, NAMES, POLICY}
