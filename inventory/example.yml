@@ -32,7 +32,7 @@ backend: auto                 # auto, swarm, routed, consul or etcd: docs/backen
 network:
   name: overweave
   subnet: 10.211.0.0/16       # must not overlap a route or a Docker network of any host
-  mtu: 1500                   # of the UNDERLAY; containers get 50 less. Default: measured
+  mtu: 1500                   # of the UNDERLAY; plain VXLAN takes 50 of it. Default: measured
   options: {}                 # driver options, as for `docker network create -o`
   ipv6: false                 # dual stack, only with the routed backend; default: unchanged
 

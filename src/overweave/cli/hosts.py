@@ -107,11 +107,11 @@ def remove_host(
     """
     Take a host out of the overlay, and leave it as it was.
 
-    Refuses while a container of yours is on the overlay there. Removes the host's anchor, agent, settings and
-    images, and restarts its engine without the cluster flags. Removes its registration and endpoints from the
-    store, and its FDB and neighbour entries from all other hosts, where nothing restarts. With --dead all of
-    that happens without contacting the host; if it answers, the task refuses. At the end the other hosts are
-    tested.
+    Refuses while a container of yours is on the overlay there. Removes what Overweave has put on the host,
+    and makes the other hosts forget it; nothing restarts there. With a cluster store, the host's engine
+    restarts without the cluster flags, and its registration and endpoints are removed from the store. With
+    --dead, only the other hosts change; if the host answers, the task refuses. At the end the other hosts
+    are tested.
 
     Example: fab remove-host web4
     """

@@ -31,7 +31,7 @@ FLEET = INVENTORY | {"yes": "don't ask for confirmation"}
 WANTED = {
     "network": "name of the overlay network (default: overweave)",
     "subnet": "its IPv4 subnet, as in 10.211.0.0/16",
-    "mtu": "MTU of the underlay in bytes; containers get 50 less",
+    "mtu": "MTU of the underlay in bytes; containers get that less the headers, 50 for plain VXLAN",
     "replace-network": "replace a network of this name that has other attributes",
     "encrypt": "connect the hosts by an encrypted tunnel, with the whole overlay inside (WireGuard)",
     "install-docker": "install Docker with the package manager on hosts that have no engine; it stays",

@@ -129,7 +129,8 @@ def findings(facts: FleetFacts) -> Iterator[Finding]:
         and any(facts.hosts[name].routed.policy != rules for name in slices.configs(facts.fleet, facts.hosts))
     ):
         seen = f"the policy changes, and {some(member.name for member in others)} would not learn of that"
-        yield error("policy.members", seen, fix="name all hosts; if one is down, add --skip-unreachable")
+        fix = "name all hosts; if one is down, deploy-overlay and add-host take --skip-unreachable"
+        yield error("policy.members", seen, fix=fix)
     if not rules:
         return
     for name, machine in facts.machines.items():

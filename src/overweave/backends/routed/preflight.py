@@ -93,7 +93,8 @@ def _check_partial_change(plan: RoutedPlanner, latest: Config, absent: list[Memb
     lists = {key: getattr(wanted, key) for key in ("serial", "members", "retired", "bgp")}
     only_hosts_change = latest._replace(number=0, interface="", **lists) == wanted
     if not (only_hosts_change and plan.fleet.skip_unreachable):
-        fix += "; if it is only down, add --skip-unreachable" if only_hosts_change else ""
+        if only_hosts_change:
+            fix += "; if it is only down, deploy-overlay and add-host take --skip-unreachable"
         yield error("network.members", f"the network changes, and {names} would not learn of that", fix=fix)
     # Of two halves, the one with the first slice counts as the majority.
     elif 2 * len(absent) + (min(latest.members) in absent) > len(latest.members):

@@ -146,7 +146,7 @@ def _network_section(network: Network, chosen: Mapping[str, Advertise]) -> Itera
     yield f"  name: {yaml_value(network.name)}"
     yield _noted(f"  subnet: {network.subnet}", "must not overlap a route or a docker network of any host")
     smallest = min(chosen.values(), key=lambda advertise: advertise.mtu, default=None)
-    remark = "of the UNDERLAY; containers get 50 less"
+    remark = "of the UNDERLAY; plain VXLAN takes 50 of it"
     if network.mtu is not None:
         yield _noted(f"  mtu: {network.mtu}", remark)
     elif smallest is not None:

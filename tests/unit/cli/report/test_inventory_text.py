@@ -44,7 +44,7 @@ backend: auto                 # or a backend's name to decide; auto takes consul
 network:
   name: overweave
   subnet: 10.211.0.0/16       # must not overlap a route or a docker network of any host
-  # mtu: 1450                 # of the UNDERLAY; containers get 50 less. The smallest of the advertise
+  # mtu: 1450                 # of the UNDERLAY; plain VXLAN takes 50 of it. The smallest of the advertise
                               # interfaces
 
 # underlay: wireguard         # not encrypted; this makes a tunnel between the hosts, with the whole overlay
