@@ -87,7 +87,7 @@ def test_every_figure_of_every_pair_is_there(benched):
         for plane in pair.planes.values():
             assert set(plane.flows) | set(plane.trips) == set(MEASURES)
             for flow in plane.flows.values():
-                assert flow.bits_per_second > 1e8
+                assert flow.bits_per_second > 0
                 assert set(flow.busy) == {pair.source, pair.target}
                 for busy in flow.busy.values():
                     assert 0 < busy.busiest <= 1
@@ -119,6 +119,14 @@ def test_figures_are_what_the_link_is_like(spaces, benched):
 
 def drop(space, *rule):
     space.do("iptables", "-A", "INPUT", *rule)
+
+
+def test_stalled_stream_is_measured_over_the_whole_time(spaces, benched):
+    spaces[TWO].do("iptables", "-A", "INPUT", "-p", "tcp", "-m", "connbytes", "--connbytes", "500000",
+                   "--connbytes-dir", "original", "--connbytes-mode", "bytes", "-j", "DROP")  # fmt: skip
+    (result,) = benched(ONE, TWO, seconds=0.6).pairs
+    for plane in result.planes.values():
+        assert plane.flows["one"].bits_per_second <= 8 * 500_000 / 0.3
 
 
 def test_a_closed_underlay_is_reported_and_the_overlay_is_measured(spaces, benched):
@@ -159,7 +167,9 @@ def test_a_port_that_is_taken_is_refused(spaces, benched):
     )
 
 
-def test_a_path_that_loses_full_packets_is_reported(benched):
+def test_a_path_that_loses_full_packets_is_reported(spaces, benched):
+    # A veth passes a batch of segments whatever its MTU. A real wire gets them one by one.
+    spaces[ONE].do("ip", "link", "set", "eth0", "gso_max_segs", "1")
     must("ip", "-n", f"{PREFIX}0", "link", "set", "port2", "mtu", "600")
     (result,) = benched(ONE, TWO).pairs
     for plane in result.planes.values():

@@ -72,7 +72,9 @@ def _receive(connection: socket.socket, seconds: float) -> tuple[int, int]:
         while size := connection.recv_into(buffer):
             total, last = total + size, monotonic()
     set_deadline(GRACE)
-    return total, int(1e6 * (last - first))
+    # The burst before a stall is not the speed of the path, so the silence after it counts, too.
+    has_stalled = last - first < seconds / 2
+    return total, int(1e6 * (seconds if has_stalled else last - first))
 
 
 def answer_datagrams(token: str, sock: socket.socket) -> None:
