@@ -14,6 +14,9 @@ from types import MappingProxyType
 
 from overweave.core.findings import Finding, Outage, Severity
 
+OF_RULES = frozenset({"firewall.input", "firewall.output", "firewall.relay", "tunnel.firewall"})
+"""The checks that find a rule which drops needed packets."""
+
 
 class Layer(StrEnum):
     """From the lowest one up."""

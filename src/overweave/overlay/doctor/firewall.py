@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from overweave.core.findings import Severity, error, warning
 from overweave.overlay.firewall.plans import gaps
-from overweave.overlay.preflight.firewall import OF_RULES
+from overweave.overlay.layers import OF_RULES
 from overweave.remote.facts.live import Live
 
 from .fault import Fault

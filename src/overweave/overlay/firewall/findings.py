@@ -8,8 +8,7 @@ from itertools import permutations
 
 from overweave.core.findings import Finding, note
 from overweave.overlay.addresses import underlay_addresses
-from overweave.overlay.layers import rank
-from overweave.overlay.preflight.firewall import OF_RULES
+from overweave.overlay.layers import OF_RULES, rank
 from overweave.overlay.tunnel.connections import endpoint
 from overweave.remote.facts.fleet import FleetFacts
 

@@ -14,6 +14,7 @@ from overweave.core.grouping import grouped
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import Advertise, addresses
 from overweave.overlay.backend import backend_of
+from overweave.overlay.layers import OF_RULES
 from overweave.overlay.monitor import peer_addresses
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
@@ -30,8 +31,6 @@ from .needed_ports import GOSSIP, needs, needs_by_host, peer_need, vxlan_udp_por
 
 MANY = 10
 """The most findings about rules for one host, which may drop everything in a thousand ways."""
-OF_RULES = frozenset({"firewall.input", "firewall.output", "firewall.relay", "tunnel.firewall"})
-"""The checks that find a rule which drops needed packets."""
 
 
 def with_option(problems: Iterable[Finding], facts: FleetFacts) -> list[Finding]:
