@@ -94,7 +94,8 @@ def _summed(found: Iterable[tuple[Alike, int, int]]) -> Iterator[Counted]:
     for alike, count, witnesses in found:
         its = sums.setdefault(alike[:4], [0, 0, witnesses])
         its[0] += count
-        its[1] += count * alike.is_open
+        if alike.is_open:
+            its[1] += count
     return (_counted(*key, *its) for key, its in sums.items())
 
 
@@ -162,7 +163,8 @@ class Host:
                 elif alike.server in own:
                     yield alike._replace(server=own[alike.server]), count, BY_SERVER
                 elif alike.client in own:
-                    yield alike._replace(client=own[alike.client]), count * self._arrives(alike), BY_CLIENT
+                    arrived = count if self._arrives(alike) else 0
+                    yield alike._replace(client=own[alike.client]), arrived, BY_CLIENT
 
         for table in tables:
             yield from _summed(its(table))
@@ -181,7 +183,7 @@ class Host:
             is_backwards = alike.backwards and alike.protocol == TCP
             if ends and not is_backwards and (alike.server in self._local or self._arrives(alike)):
                 # Without docker-proxy, neither end of such a connection sees the other's address.
-                yield alike, count, (BY_CLIENT | BY_SERVER) * (translated and len(ends) == 2)
+                yield alike, count, (BY_CLIENT | BY_SERVER) if translated and len(ends) == 2 else 0
 
     def _arrives(self, alike: Alike) -> bool:
         """Whether datagrams without an answer reach a container, only its host knows."""

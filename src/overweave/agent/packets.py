@@ -14,7 +14,7 @@ PROBE_PORT = 20311
 def checksum(data: bytes) -> int:
     """The Internet checksum (RFC 1071)."""
     # 0x10000 is 1 modulo 0xffff, so one long number has the same remainder as the sum of its 16-bit words.
-    number = int.from_bytes(data + b"\0" * (len(data) % 2), "big")
+    number = int.from_bytes(data + b"\0" if len(data) % 2 else data, "big")
     return -number % 0xFFFF if number else 0xFFFF
 
 

@@ -58,7 +58,9 @@ class Ports(NamedTuple):
     def __str__(self) -> str:
         if (self.first, self.last) == (0, LAST_PORT):
             return self.protocol
-        return f"{self.protocol}/{self.first}" + f"-{self.last}" * (self.first != self.last)
+        if self.first == self.last:
+            return f"{self.protocol}/{self.first}"
+        return f"{self.protocol}/{self.first}-{self.last}"
 
 
 class Allow(NamedTuple):

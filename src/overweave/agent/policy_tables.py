@@ -101,9 +101,10 @@ class _Family:
         """What any container may do, so that it need not wait for the agent."""
         local, whole = f"{self._client} {self.own}", ip_network(self.whole)
         outside = [one for one in self._of_family(resolvers) if ip_address(one) not in whole]
-        for protocol in ("udp", "tcp"):
-            port = f"meta l4proto {protocol} ct reply proto-src"
-            yield f"{port} 53 {local} {self._server} {_set(outside)} goto exempt" if outside else ""
+        if outside:
+            to_resolvers = f"{local} {self._server} {_set(outside)}"
+            yield f"meta l4proto udp ct reply proto-src 53 {to_resolvers} goto exempt"
+            yield f"meta l4proto tcp ct reply proto-src 53 {to_resolvers} goto exempt"
         if all(rule.direction == INGRESS for rule in self._policy.rules):
             yield f"{self._server} != {self.whole} {local} goto exempt"
 
@@ -128,19 +129,18 @@ class _Family:
             # Of a connection that is older than its tracking, whoever sends first counts as the client.
             ports = f"tcp sport < {FIRST_CLIENT_PORT} tcp dport >= {FIRST_CLIENT_PORT}"
             yield f"ct state new tcp flags & syn == 0 {ports} {self.ip} saddr {_set(servers)} drop"
-        maps = (
-            f"{end} vmap {_set(f'{address} : jump {name}' for address, name in its.items())}"
-            for end, its in jumps.items()
-            if its
-        )
-        ends = [
-            *self.boundary(),
-            f"meta mark & {UNKNOWN:#x} != 0 drop",
-            *maps,
-            f"{self.to_slice} {_mark(JUDGED)}",
-        ]
-        self.chains.append(chain(f"ends_{self.ip}", ends))
+        self.chains.append(chain(f"ends_{self.ip}", self._render_end_checks(jumps)))
         yield f"meta nfproto ipv{6 if self._at else 4} goto ends_{self.ip}"
+
+    def _render_end_checks(self, jumps: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
+        """Yield the rules that check client and server. ``jumps`` has each end's chains by address."""
+        yield from self.boundary()
+        yield f"meta mark & {UNKNOWN:#x} != 0 drop"
+        for end, chain_names in jumps.items():
+            if chain_names:
+                targets = _set(f"{address} : jump {name}" for address, name in chain_names.items())
+                yield f"{end} vmap {targets}"
+        yield f"{self.to_slice} {_mark(JUDGED)}"
 
     def _jumps(self, direction: str) -> dict[str, str]:
         """Make the chains of the selected containers, and return the name of each one's."""
@@ -185,7 +185,7 @@ class _Family:
     def from_host(self) -> Iterator[str]:
         """By address: after a published port's NAT, this hook still sees the former interface."""
         to_container = f"{self.to_slice} {self.ip} daddr != {self._gateway}"
-        unknown = f"{self.ip} daddr != {_set(self.bound)}" * bool(self.bound)
+        unknown = f"{self.ip} daddr != {_set(self.bound)}" if self.bound else ""
         # A SYN that was only dropped would be repeated, and docker-proxy would bring a stranger's data.
         yield f"{to_container} {unknown} tcp flags == syn reject with tcp reset"
         yield f"{to_container} goto judge"
@@ -207,23 +207,29 @@ class _Family:
 
 def _denied() -> tuple[list[str], str]:
     """The sets that record drops, and the chain that fills them."""
-    sets, rules = [], ["ct direction reply drop"]
-    # The probes of `check` are no news.
-    rules.append("tcp window 8192 tcp option maxseg size 1200 drop")
-    rules += [
-        f"udp sport {PROBE_PORT} udp length 8 drop",
-        f"icmp type echo-request icmp id {PROBE_PORT} drop",
-    ]
+    return list(_render_drop_sets()), chain("denied", _render_denied())
+
+
+def _render_drop_sets() -> Iterator[str]:
     limits = f"flags dynamic,timeout; timeout {DROPPED_SECONDS}s; size {MOST_DROPPED};"
-    for ip, family in (("ip", "ipv4"), ("ip6", "ipv6")):
-        types, key = f"{family}_addr . {family}_addr . inet_proto", f"{ip} saddr . {ip} daddr . meta l4proto"
-        sets += [f"dropped_{ip} {{ type {types} . inet_service; {limits} }}"]
-        sets += [f"other_{ip} {{ type {types}; {limits} }}"]
-        rules += [
-            f"meta l4proto {p} update @dropped_{ip} {{ {key} . {p} dport }} drop" for p in ("tcp", "udp")
-        ]
-        rules += [f"update @other_{ip} {{ {key} }}"]
-    return sets, chain("denied", [*rules, "drop"])
+    for ip, address in (("ip", "ipv4_addr"), ("ip6", "ipv6_addr")):
+        yield f"dropped_{ip} {{ type {address} . {address} . inet_proto . inet_service; {limits} }}"
+        yield f"other_{ip} {{ type {address} . {address} . inet_proto; {limits} }}"
+
+
+def _render_denied() -> Iterator[str]:
+    """Yield the rules that record and drop a packet that the policy forbids."""
+    yield "ct direction reply drop"
+    # The probes of `check` are not worth recording.
+    yield "tcp window 8192 tcp option maxseg size 1200 drop"
+    yield f"udp sport {PROBE_PORT} udp length 8 drop"
+    yield f"icmp type echo-request icmp id {PROBE_PORT} drop"
+    for ip in ("ip", "ip6"):
+        key = f"{ip} saddr . {ip} daddr . meta l4proto"
+        yield f"meta l4proto tcp update @dropped_{ip} {{ {key} . tcp dport }} drop"
+        yield f"meta l4proto udp update @dropped_{ip} {{ {key} . udp dport }} drop"
+        yield f"update @other_{ip} {{ {key} }}"
+    yield "drop"
 
 
 def tables(
@@ -231,53 +237,100 @@ def tables(
 ) -> str:
     """One transaction. ``containers`` are by slice, of this host and of those that it hears."""
     families = [_Family(policy, at, containers) for at in range(len(policy.config.ranges))]
-    judge = [
-        *(family.shortcut() for family in families),
-        f"icmpv6 type {{ {NEIGHBOURS} }} goto exempt",
-        "meta nfproto ipv6 drop" * (len(families) == 1),
-        *(rule for family in families for rule in family.boundary()),
-        "ct state related meta l4proto { 1, 58 } goto exempt",
-        "ct state invalid,untracked drop",
-        *(rule for family in families for rule in family.exemptions(resolvers)),
-        *(rule for family in families for rule in family.verdicts()),
-    ]
-    proxies = dict.fromkeys(rule for family in families for rule in family.proxies())
+    # This comes first, because it fills each family's `chains`.
+    judge = chain("judge", _render_judge(families, resolvers))
     sets, denied = _denied()
     inet = [
         denied,
-        chain("exempt", [*(f"{family.to_slice} {_mark(JUDGED | UNKNOWN)}" for family in families), "accept"]),
-        *(one for family in families for one in family.chains),
-        chain("judge", judge),
-        chain(
-            "passing",
-            [f"{it} goto judge" for it in (ON_BRIDGE, TO_BRIDGE)],
-            "filter hook forward priority -5",
-        ),
-        chain("to_host", [*proxies, f"{ON_BRIDGE} goto judge"], "filter hook input priority -5"),
-        chain(
-            "from_host",
-            [*(rule for family in families for rule in family.from_host()), f"{TO_BRIDGE} goto judge"],
-            "filter hook output priority -5",
-        ),
+        chain("exempt", _render_exempt(families)),
+        *(text for family in families for text in family.chains),
+        judge,
+        chain("passing", _render_forward(), "filter hook forward priority -5"),
+        chain("to_host", _render_input(families), "filter hook input priority -5"),
+        chain("from_host", _render_output(families), "filter hook output priority -5"),
     ]
     return _refilling("inet", inet, sets) + _refilling("bridge", _gate(families))
 
 
+def _render_judge(families: Sequence[_Family], resolvers: Collection[str]) -> Iterator[str]:
+    """Yield the rules that decide on each packet to or from a container."""
+    for family in families:
+        yield family.shortcut()
+    yield f"icmpv6 type {{ {NEIGHBOURS} }} goto exempt"
+    if len(families) == 1:
+        yield "meta nfproto ipv6 drop"
+    for family in families:
+        yield from family.boundary()
+    yield "ct state related meta l4proto { 1, 58 } goto exempt"
+    yield "ct state invalid,untracked drop"
+    for family in families:
+        yield from family.exemptions(resolvers)
+    for family in families:
+        yield from family.verdicts()
+
+
+def _render_exempt(families: Sequence[_Family]) -> Iterator[str]:
+    """Yield the rules that accept a packet, and mark it to pass the gate to any port."""
+    for family in families:
+        yield f"{family.to_slice} {_mark(JUDGED | UNKNOWN)}"
+    yield "accept"
+
+
+def _render_forward() -> Iterator[str]:
+    """Yield the rules for packets that the host forwards."""
+    yield f"{ON_BRIDGE} goto judge"
+    yield f"{TO_BRIDGE} goto judge"
+
+
+def _render_input(families: Sequence[_Family]) -> Iterator[str]:
+    """Yield the rules for packets to the host itself, each rule once."""
+    yield from dict.fromkeys(rule for family in families for rule in family.proxies())
+    yield f"{ON_BRIDGE} goto judge"
+
+
+def _render_output(families: Sequence[_Family]) -> Iterator[str]:
+    """Yield the rules for packets that the host itself sends."""
+    for family in families:
+        yield from family.from_host()
+    yield f"{TO_BRIDGE} goto judge"
+
+
 def _gate(families: Sequence[_Family]) -> list[str]:
-    """It sees all bridges of the host, and knows ours by the addresses."""
-    both, ports = JUDGED | UNKNOWN, _set(f'"{port}"' for port in families[0].bound.values())
-    entering = [family.gate("saddr", "iifname") for family in families]
-    entering += [f"{family.ip} saddr {family.own} {_mark(UNKNOWN)}" for family in families]
-    leaving = [family.gate("daddr", "oifname", f"meta mark & {JUDGED:#x} != 0") for family in families]
-    leaving += [f"meta mark & {both:#x} == {both:#x} accept", *(f"{one.to_slice} drop" for one in families)]
-    if families[0].bound:
-        # The judge does not see what is inside a VLAN tag, and a container's kernel takes VLAN 0 for none.
-        for rules, interface in ((entering, "iifname"), (leaving, "oifname")):
-            rules.append(f"{interface} {ports} ether type != {{ ip, ip6, arp }} drop")
+    """Render the gate's chains. The gate sees all bridges of the host, and knows ours by the addresses."""
     return [
-        chain("entering", entering, "filter hook prerouting priority -200"),
-        chain("leaving", leaving, "filter hook postrouting priority 0"),
+        chain("entering", _render_gate_entry(families), "filter hook prerouting priority -200"),
+        chain("leaving", _render_gate_exit(families), "filter hook postrouting priority 0"),
     ]
+
+
+def _render_gate_entry(families: Sequence[_Family]) -> Iterator[str]:
+    """Yield the rules that mark a frame whose source address is not bound to its bridge port."""
+    for family in families:
+        yield family.gate("saddr", "iifname")
+    for family in families:
+        yield f"{family.ip} saddr {family.own} {_mark(UNKNOWN)}"
+    yield from _render_non_ip_drop("iifname", families[0].bound.values())
+
+
+def _render_gate_exit(families: Sequence[_Family]) -> Iterator[str]:
+    """Yield the rules that deliver only exempt frames, and allowed frames to their bound bridge port."""
+    exempt = JUDGED | UNKNOWN
+    for family in families:
+        yield family.gate("daddr", "oifname", f"meta mark & {JUDGED:#x} != 0")
+    yield f"meta mark & {exempt:#x} == {exempt:#x} accept"
+    for family in families:
+        yield f"{family.to_slice} drop"
+    yield from _render_non_ip_drop("oifname", families[0].bound.values())
+
+
+def _render_non_ip_drop(interface: str, ports: Collection[str]) -> Iterator[str]:
+    """Yield the rule that drops all frames except IP and ARP on these bridge ports.
+
+    The judge does not see what is inside a VLAN tag, and a container's kernel takes VLAN 0 for none.
+    """
+    if ports:
+        names = _set(f'"{port}"' for port in ports)
+        yield f"{interface} {names} ether type != {{ ip, ip6, arp }} drop"
 
 
 def _refilling(family: str, chains: list[str], sets: Iterable[str] = ()) -> str:

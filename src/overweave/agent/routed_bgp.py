@@ -88,16 +88,14 @@ def matches(bgp: Bgp | None, number: int, whole: str, hosts: Iterable[str]) -> M
         return f"{{ {', '.join(sorted(set(items)))} }}"
 
     routers = of_family((router.address for router in bgp.routers), whole)
-    to_router = f"{ip} daddr {listed(routers)} tcp dport {BGP_PORT}" * bool(routers)
+    to_router = f"{ip} daddr {listed(routers)} tcp dport {BGP_PORT}" if routers else ""
     admitted = of_family(bgp.admitted, whole)
     # Other networks of the engine may have addresses of an admitted one.
     names = [f'"{name}"' for one in bgp.uplinks if one.number == number for name in one.interfaces]
     if not (admitted and names):
         return Matches(to_router=to_router)
-    arriving, leaving = (
-        f"{interface} {listed(names)} {ip} {end} {listed(admitted)} {ip} {end} != {whole}"
-        for interface, end in (("iifname", "saddr"), ("oifname", "daddr"))
-    )
+    arriving = f"iifname {listed(names)} {ip} saddr {listed(admitted)} {ip} saddr != {whole}"
+    leaving = f"oifname {listed(names)} {ip} daddr {listed(admitted)} {ip} daddr != {whole}"
     # A host of the fleet takes containers' addresses only from the routed network itself.
     if fleet := of_family((*hosts, *(address for one in bgp.uplinks for address in one.addresses)), whole):
         leaving += f" {ip} daddr != {listed(fleet)}"

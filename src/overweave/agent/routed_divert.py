@@ -18,7 +18,7 @@ from .routed_guard import chain, replacing
 from .routed_names import LONGEST_HOST_NAME
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
+    from collections.abc import Collection, Iterable, Iterator
 
 PART, FLAGS_BIT, NAME_BIT = 16, 80, 160
 UPPER_CASE = bytes(byte & 0xDF for byte in range(256))
@@ -46,26 +46,39 @@ def _rule(length: int) -> str:
 
 
 def table(config: Config) -> str:
-    sets = [f"set part{size} {{ typeof @th,{NAME_BIT},{8 * size}; }}" for size in range(1, PART + 1)]
-    sets += [f"set kinds {{ typeof @th,{NAME_BIT},24; elements = {{ {A}, {AAAA}, {PTR} }}; }}"]
-    # A recursive resolver's own questions don't ask for recursion, and may be for a top-level domain.
-    questions = f"udp dport 53 meta mark & {MARK:#x} == 0 @th,{FLAGS_BIT},8 & 0xf9 == 1 jump known"
-    truncated, divert = [], []
-    for ip, family, server in zip(("ip", "ip6"), ("ipv4", "ipv6"), servers(config)):
-        sets += [f"set large_{ip} {{ type {family}_addr; flags dynamic,timeout; timeout {TCP_SECONDS}s; }}"]
-        truncated += [f"udp sport {DNS_PORT} @th,{FLAGS_BIT},8 & 2 == 2 update @large_{ip} {{ {ip} daddr }}"]
-        to = f"dnat {ip} to {f'[{server}]' if ':' in server else server}:{DNS_PORT}"
-        divert += [
-            f"meta nfproto {family} udp dport 53 ct original zone {ZONE} {to}",
-            f"tcp dport 53 {ip} saddr @large_{ip} meta mark & {MARK:#x} == 0 {to}",
-        ]
+    """Render the transaction that replaces the table, with empty sets of names."""
     chains = [
         chain("known", [_rule(length) for length in range(2, LONGEST_HOST_NAME + 1)]),
-        chain("divert", divert),
-        chain("of_host", [questions, *truncated], "filter hook output priority -300"),
+        chain("divert", _render_destination_nat(config)),
+        chain("of_host", _render_query_selection(), "filter hook output priority -300"),
         chain("nat_of_host", ["jump divert"], "nat hook output priority -101"),
     ]
-    return replacing(NAMES_TABLE, [*sets, *chains])
+    return replacing(NAMES_TABLE, [*_render_sets(), *chains])
+
+
+def _render_sets() -> Iterator[str]:
+    """Yield the sets of name parts, of query types, and of clients that got a truncated answer."""
+    for size in range(1, PART + 1):
+        yield f"set part{size} {{ typeof @th,{NAME_BIT},{8 * size}; }}"
+    yield f"set kinds {{ typeof @th,{NAME_BIT},24; elements = {{ {A}, {AAAA}, {PTR} }}; }}"
+    yield f"set large_ip {{ type ipv4_addr; flags dynamic,timeout; timeout {TCP_SECONDS}s; }}"
+    yield f"set large_ip6 {{ type ipv6_addr; flags dynamic,timeout; timeout {TCP_SECONDS}s; }}"
+
+
+def _render_query_selection() -> Iterator[str]:
+    """Yield the rules that look a query's name up, and that record who gets a truncated answer."""
+    # A recursive resolver's own queries don't ask for recursion, and may be for a top-level domain.
+    yield f"udp dport 53 meta mark & {MARK:#x} == 0 @th,{FLAGS_BIT},8 & 0xf9 == 1 jump known"
+    for ip in ("ip", "ip6"):
+        yield f"udp sport {DNS_PORT} @th,{FLAGS_BIT},8 & 2 == 2 update @large_{ip} {{ {ip} daddr }}"
+
+
+def _render_destination_nat(config: Config) -> Iterator[str]:
+    """Yield the rules that send the selected queries to the agent."""
+    for ip, family, server in zip(("ip", "ip6"), ("ipv4", "ipv6"), servers(config)):
+        agent = f"[{server}]:{DNS_PORT}" if ":" in server else f"{server}:{DNS_PORT}"
+        yield f"meta nfproto {family} udp dport 53 ct original zone {ZONE} dnat {ip} to {agent}"
+        yield f"tcp dport 53 {ip} saddr @large_{ip} meta mark & {MARK:#x} == 0 dnat {ip} to {agent}"
 
 
 def is_installed() -> bool:

@@ -7,80 +7,169 @@ which no firewall touches. They let in what comes from the range, and what the f
 
 from __future__ import annotations
 
-from .routed_bgp import matches, of_family
+from typing import TYPE_CHECKING, NamedTuple
+
+from .routed_bgp import Matches, matches, of_family
 from .routed_config import BRIDGE, FLANNEL, GUARD_TABLE, MARK, POLICY_TABLE, VNI, VXLAN, Config
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
 
 ALLOW, BLOCK = VNI, VNI + 1
 """Priorities of the IPsec policies, by which they are found again."""
 OWN_CHAIN = "overweave-routed"
 """Our chain of iptables. Comments can't mark our rules: a kernel may lack their module, and nft 1.1.7 lists
 them in a form that it can't load."""
+FROM_OUTSIDE = f'iifname != {{ "lo", "{BRIDGE}" }}'
+SET_MARK = f"meta mark set meta mark | {MARK:#x}"
+
+
+class _FamilyAddresses(NamedTuple):
+    """The addresses of IPv4 or of IPv6 that the rules match. ``ip`` is nft's keyword for the family."""
+
+    ip: str
+    subnet: str
+    local_slice: str
+    gateway: str
+    bgp: Matches
 
 
 def table(config: Config) -> str:
-    mark = f"meta mark set meta mark | {MARK:#x}"
-    ours = f'{{ "{BRIDGE}", "{config.device}" }}'
-    not_local = f'iifname != {{ "lo", "{BRIDGE}" }}'
-    marking, forged, forward, arriving, leaving, nat = ([""] for _ in range(6))
-    for ip, whole, own, gateway in zip(
-        ("ip", "ip6"), config.ranges, config.slices(config.number), config.gateways(config.number)
-    ):
-        bgp = matches(config.bgp, config.number, whole, (member.address for member in config.members))
-        if bgp.arriving:
-            marking += [f"{bgp.arriving} {ip} daddr {own} {mark}"]
-            forward += [f"{bgp.arriving} {ip} daddr {own} accept"]
-            # Unlike `accept`, this keeps later chains from masquerading.
-            nat += [f"{ip} saddr {own} {bgp.leaving} snat {ip} to {ip} saddr"]
-        if bgp.to_router:
-            # A container could announce routes in the name of its host.
-            forged += [f'iifname "{BRIDGE}" {bgp.to_router} drop']
-        marking += [f"{ip} daddr {own} ct {it} {mark}" for it in ("status dnat", "state established,related")]
-        forged += [f'iifname "{BRIDGE}" oifname != "{BRIDGE}" {ip} saddr != {own} drop']
-        forward += [f"iifname {ours} {ip} saddr {whole} accept", f"{ip} daddr {whole} drop"]
-        arriving += [
-            f"{not_local} {ip} {end} ct state new drop" for end in (f"saddr {whole}", f"daddr {gateway}")
-        ]
-        leaving += [f'{ip} daddr {whole} oifname != {{ "lo", "{BRIDGE}", "{config.device}" }} drop']
-        nat += [f'{ip} saddr {own} {ip} daddr != {whole} oifname != "{BRIDGE}" masquerade']
-    if config.mode == FLANNEL:
-        # The range has other users, and the first address of each subnet is that of flannel's own interface.
-        own, gateway = config.slices(config.number)[0], config.gateways(config.number)[0]
-        subnets = (config.slices(member.number)[0] for member in config.members)
-        fleet = f"{{ {', '.join(f'{one[1]}-{one[-1]}' for one in subnets)} }}"
-        # Only flannel's routes say by which interface another subnet arrives.
-        marking += [f"ip saddr {config.subnet} ip daddr {fleet} fib saddr . iif oif missing drop"]
-        forward, leaving = [f"ip saddr {config.subnet} accept", f"ip daddr {fleet} drop"], []
-        arriving = [
-            f"{not_local} ip {end} ct state new drop" for end in (f"saddr {fleet}", f"daddr {gateway}")
-        ]
-        # Those routes name no source, and a policy knows a host by its gateway.
-        nat += [f"ip daddr {fleet} ip daddr != {own} fib saddr type local snat ip to {gateway}"]
-        # In a VXLAN frame of its own, a container could take any address.
-        frames = f'iifname "{BRIDGE}" udp dport {config.port}'
-        arriving += [f"{frames} drop"]
-        forged += [f"{frames} ip daddr != {fleet} drop"]
-    if config.mode == VXLAN:
+    """Render the transaction that replaces the guard's nftables table."""
+    guard = _FlannelGuard(config) if config.mode == FLANNEL else _Guard(config)
+    chains = [
+        chain("to_slice", guard.render_prerouting(), "filter hook prerouting priority -90"),
+        chain("passing", guard.render_forward(), "filter hook forward priority -10"),
+        chain("to_host", guard.render_input(), "filter hook input priority -10"),
+        chain("no_leak", guard.render_postrouting(), "filter hook postrouting priority 0"),
+        chain("to_outside", guard.render_source_nat(), "nat hook postrouting priority 99"),
+    ]
+    return replacing(GUARD_TABLE, chains)
+
+
+class _Guard:
+    """The rules of each chain, in order, for a network that has its range to itself."""
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
+        self._hosts = [member.address for member in config.members]
         # Only our VNI: preflight measures the port with another one, also from hosts that are yet to join.
-        frames = f"udp dport {config.port} @th,96,24 {VNI}"
-        ip = "ip6" if ":" in config.own.address else "ip"
-        hosts = ", ".join(member.address for member in config.members)
-        arriving += [f'{frames} iifname "{BRIDGE}" drop', f"{frames} {ip} saddr != {{ {hosts} }} drop"]
-        # A container's frames would leave with the address of its host.
-        forged += [f"{frames} drop"]
-    replies = ["ct state established,related accept", "ct status dnat accept"]
-    bridged = f'iifname "{BRIDGE}" oifname "{BRIDGE}" accept'
-    chains = {
-        "to_slice": ("filter hook prerouting priority -90", marking),
-        "passing": ("filter hook forward priority -10", [*forged, *replies, bridged, *forward]),
-        "to_host": ("filter hook input priority -10", arriving),
+        self._vxlan_frames = f"udp dport {config.port} @th,96,24 {VNI}"
+        self._families: list[_FamilyAddresses] = []
+        slices, gateways = config.slices(config.number), config.gateways(config.number)
+        for ip, subnet, local_slice, gateway in zip(("ip", "ip6"), config.ranges, slices, gateways):
+            bgp = matches(config.bgp, config.number, subnet, self._hosts)
+            self._families.append(_FamilyAddresses(ip, subnet, str(local_slice), gateway, bgp))
+
+    def render_prerouting(self) -> Iterator[str]:
+        """Yield the rules that mark the packets which the IPsec policies must let in."""
+        for ip, _, local_slice, _, bgp in self._families:
+            if bgp.arriving:
+                yield f"{bgp.arriving} {ip} daddr {local_slice} {SET_MARK}"
+            yield f"{ip} daddr {local_slice} ct status dnat {SET_MARK}"
+            yield f"{ip} daddr {local_slice} ct state established,related {SET_MARK}"
+
+    def render_forward(self) -> Iterator[str]:
+        """Yield the rules for packets that the host forwards to or from containers."""
+        yield from self._render_spoofing_drops()
+        yield "ct state established,related accept"
+        yield "ct status dnat accept"
+        yield f'iifname "{BRIDGE}" oifname "{BRIDGE}" accept'
+        yield from self._render_admission()
+
+    def _render_spoofing_drops(self) -> Iterator[str]:
+        """Yield the rules that stop a container from posing as another sender."""
+        for ip, _, local_slice, _, bgp in self._families:
+            if bgp.to_router:
+                # A container could announce routes in the name of its host.
+                yield f'iifname "{BRIDGE}" {bgp.to_router} drop'
+            yield f'iifname "{BRIDGE}" oifname != "{BRIDGE}" {ip} saddr != {local_slice} drop'
+        if self._config.mode == VXLAN:
+            # A container's frames would leave with the address of its host.
+            yield f"{self._vxlan_frames} drop"
+
+    def _render_admission(self) -> Iterator[str]:
+        """Yield the rules that say who may open a connection to a container."""
+        for ip, subnet, local_slice, _, bgp in self._families:
+            if bgp.arriving:
+                yield f"{bgp.arriving} {ip} daddr {local_slice} accept"
+            yield f'iifname {{ "{BRIDGE}", "{self._config.device}" }} {ip} saddr {subnet} accept'
+            yield f"{ip} daddr {subnet} drop"
+
+    def render_input(self) -> Iterator[str]:
+        """Yield the rules that protect the host itself and its VXLAN port."""
+        for ip, subnet, _, gateway, _ in self._families:
+            yield f"{FROM_OUTSIDE} {ip} saddr {subnet} ct state new drop"
+            yield f"{FROM_OUTSIDE} {ip} daddr {gateway} ct state new drop"
+        if self._config.mode == VXLAN:
+            ip = "ip6" if ":" in self._config.own.address else "ip"
+            hosts = ", ".join(self._hosts)
+            yield f'{self._vxlan_frames} iifname "{BRIDGE}" drop'
+            yield f"{self._vxlan_frames} {ip} saddr != {{ {hosts} }} drop"
+
+    def render_postrouting(self) -> Iterator[str]:
+        """Yield the rules that keep packets for containers from leaving by another interface."""
         # Preflight marks the packets with which it tries direct routes.
-        "no_leak": ("filter hook postrouting priority 0", [f"meta mark & {MARK:#x} != 0 accept", *leaving]),
-        "to_outside": ("nat hook postrouting priority 99", nat),
-    }
-    return replacing(GUARD_TABLE, [chain(name, rules, kind) for name, (kind, rules) in chains.items()])
+        yield f"meta mark & {MARK:#x} != 0 accept"
+        yield from self._render_leak_drops()
+
+    def _render_leak_drops(self) -> Iterable[str]:
+        for ip, subnet, *_ in self._families:
+            yield f'{ip} daddr {subnet} oifname != {{ "lo", "{BRIDGE}", "{self._config.device}" }} drop'
+
+    def render_source_nat(self) -> Iterator[str]:
+        """Yield the rules that masquerade egress, except to the networks that BGP admits."""
+        for ip, subnet, local_slice, _, bgp in self._families:
+            if bgp.leaving:
+                # Unlike `accept`, this keeps later chains from masquerading.
+                yield f"{ip} saddr {local_slice} {bgp.leaving} snat {ip} to {ip} saddr"
+            yield f'{ip} saddr {local_slice} {ip} daddr != {subnet} oifname != "{BRIDGE}" masquerade'
 
 
-def chain(name: str, rules: list[str], kind: str = "") -> str:
+class _FlannelGuard(_Guard):
+    """The rules that differ on flannel. Its range has other users, so only the fleet's slices are guarded."""
+
+    def __init__(self, config: Config) -> None:
+        super().__init__(config)
+        self._ipv4 = self._families[0]
+        slices = (config.slices(member.number)[0] for member in config.members)
+        # The first address of each subnet is that of flannel's own interface.
+        spans = ", ".join(f"{addresses[1]}-{addresses[-1]}" for addresses in slices)
+        self._fleet = f"{{ {spans} }}"
+        # In a VXLAN frame of its own, a container could take any address.
+        self._container_frames = f'iifname "{BRIDGE}" udp dport {config.port}'
+
+    def render_prerouting(self) -> Iterator[str]:
+        yield from super().render_prerouting()
+        # Only flannel's routes say by which interface another subnet arrives.
+        yield f"ip saddr {self._ipv4.subnet} ip daddr {self._fleet} fib saddr . iif oif missing drop"
+
+    def _render_spoofing_drops(self) -> Iterator[str]:
+        yield from super()._render_spoofing_drops()
+        yield f"{self._container_frames} ip daddr != {self._fleet} drop"
+
+    def _render_admission(self) -> Iterator[str]:
+        yield f"ip saddr {self._ipv4.subnet} accept"
+        yield f"ip daddr {self._fleet} drop"
+
+    def render_input(self) -> Iterator[str]:
+        yield f"{FROM_OUTSIDE} ip saddr {self._fleet} ct state new drop"
+        yield f"{FROM_OUTSIDE} ip daddr {self._ipv4.gateway} ct state new drop"
+        yield f"{self._container_frames} drop"
+
+    def _render_leak_drops(self) -> Iterable[str]:
+        """Return no rules, because flannel chooses the interface."""
+        return ()
+
+    def render_source_nat(self) -> Iterator[str]:
+        yield from super().render_source_nat()
+        # Flannel's routes name no source, and a policy knows a host by its gateway.
+        to_other_slices = f"ip daddr {self._fleet} ip daddr != {self._ipv4.local_slice}"
+        yield f"{to_other_slices} fib saddr type local snat ip to {self._ipv4.gateway}"
+
+
+def chain(name: str, rules: Iterable[str], kind: str = "") -> str:
+    """Render a chain without its empty rules. ``kind`` is the type, hook and priority of a base chain."""
     head = [f"type {kind};"] if kind else []
     return "\n".join((f"chain {name} {{", *head, *filter(None, rules), "}"))
 
@@ -100,13 +189,16 @@ def removing_policy() -> str:
 
 def policies(config: Config) -> dict[str, str]:
     """The action of each IPsec policy, by its selector. Those that allow come first."""
-    anywhere = list(zip(("0.0.0.0/0", "::/0"), config.guarded))
-    allowed = [f"src {whole} dst {to} dir fwd" for whole, to in zip(config.ranges, config.guarded)]
-    allowed += [f"src {any_} dst {whole} dir fwd mark {MARK:#x} mask {MARK:#x}" for any_, whole in anywhere]
-    blocked = {
-        f"src {any_} dst {whole} dir fwd": f"action block priority {BLOCK}" for any_, whole in anywhere
-    }
-    return {**dict.fromkeys(allowed, f"action allow priority {ALLOW}"), **blocked}
+    allow, block = f"action allow priority {ALLOW}", f"action block priority {BLOCK}"
+    from_anywhere = list(zip(("0.0.0.0/0", "::/0"), config.guarded))
+    actions = {}
+    for subnet, guarded in zip(config.ranges, config.guarded):
+        actions[f"src {subnet} dst {guarded} dir fwd"] = allow
+    for anywhere, guarded in from_anywhere:
+        actions[f"src {anywhere} dst {guarded} dir fwd mark {MARK:#x} mask {MARK:#x}"] = allow
+    for anywhere, guarded in from_anywhere:
+        actions[f"src {anywhere} dst {guarded} dir fwd"] = block
+    return actions
 
 
 def openings(config: Config, at: int) -> list[str]:

@@ -132,7 +132,7 @@ def _guard(config: Config | None) -> Iterator[Gap]:
     if not config:
         if tables := _ask("nft", "list", "tables"):
             # A kernel may lack the family bridge.
-            of_policy = removing_policy() * (POLICY_TABLE in tables)
+            of_policy = removing_policy() if POLICY_TABLE in tables else ""
             yield Gap(
                 "its tables of nftables remain",
                 NFT,
@@ -305,7 +305,7 @@ def _routes(config: Config | None) -> Iterator[Gap]:
     for route in _objects("ip", "route", "show", "table", "all", "proto", ROUTE_PROTOCOL):
         via = f" via {route['gateway']}" if "gateway" in route else ""
         source = f" src {route['prefsrc']}" if "prefsrc" in route else ""
-        onlink = " onlink" * ("onlink" in route.get("flags", ()))
+        onlink = " onlink" if "onlink" in route.get("flags", ()) else ""
         unicast = f"{route['dst']}{via} dev {route.get('dev')}{source}{onlink}"
         scope = " scope link" if route.get("scope") == "link" else ""
         found.add(f"unreachable {route['dst']}{scope}" if route.get("type") == "unreachable" else unicast)
@@ -323,5 +323,5 @@ def _wanted_routes(config: Config) -> Iterator[str]:
     for peer in config.peers:
         for to, hop, source in zip(config.slices(peer.number), _next_hops(config, peer), sources):
             via = "" if config.mode == TUNNEL else f" via {hop}"
-            onlink = " onlink" * (config.mode == VXLAN and to.version == 4)
+            onlink = " onlink" if config.mode == VXLAN and to.version == 4 else ""
             yield f"{to}{via} dev {config.device} src {source}{onlink}"
