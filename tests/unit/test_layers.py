@@ -6,6 +6,7 @@ import ast
 import re
 import sys
 from functools import cache
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 SOURCE = Path(__file__).parents[2] / "src" / "overweave"
@@ -44,16 +45,29 @@ EDGE = {
 MODULES = sorted(str(p.relative_to(SOURCE).with_suffix("")) for p in SOURCE.rglob("*.py"))
 
 
+def parse_module(module):
+    return ast.parse((SOURCE / f"{module}.py").read_text())
+
+
 @cache
 def nodes(module):
-    every = ast.walk(ast.parse((SOURCE / f"{module}.py").read_text()))
+    every = ast.walk(parse_module(module))
     return [node for node in every if isinstance(node, ast.Import | ast.ImportFrom | ast.Attribute)]
 
 
-def imports(module):
+def walk_run_time_code(node):
+    """Yield all statements, also those in functions, except for those under ``if TYPE_CHECKING``."""
+    yield node
+    is_for_types = isinstance(node, ast.If) and getattr(node.test, "id", "") == "TYPE_CHECKING"
+    for child in node.orelse if is_for_types else ast.iter_child_nodes(node):
+        if not isinstance(child, ast.expr):
+            yield from walk_run_time_code(child)
+
+
+def imports(module, *, at_run_time=False):
     """(whether it is ours, what) for every import of a module, ours as in ``remote/facts/engine``."""
     package = module.split("/")[:-1]
-    for node in nodes(module):
+    for node in walk_run_time_code(parse_module(module)) if at_run_time else nodes(module):
         if isinstance(node, ast.Import):
             found = [(0, alias.name) for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
@@ -94,6 +108,41 @@ def test_imports_go_down():
     assert upward == []
 
 
+def list_loaded_modules(module, known):
+    """Yield the modules that a module imports at run time, with the packages that Python loads for them."""
+    for ours, what in imports(module, at_run_time=True):
+        parts = what.split("/") if ours else []
+        prefixes = ("/".join(parts[:length]) for length in range(1, len(parts) + 1))
+        found = [name for prefix in prefixes for name in (prefix, f"{prefix}/__init__") if name in known]
+        # Its own packages are loaded before it, and count only if it takes a name from them.
+        yield from (
+            package for package in found[:-1] if not module.startswith(package.removesuffix("__init__"))
+        )
+        yield from found[-1:]
+
+
+def test_no_modules_import_each_other_at_run_time():
+    known = set(MODULES)
+    graph = {module: set(list_loaded_modules(module, known)) for module in MODULES}
+    assert "backends/routed/removal" in graph["backends/routed/backend"], "imports in functions count"
+    TopologicalSorter(graph).prepare()  # Its CycleError lists the modules of a cycle.
+
+
+def test_backend_interface_imports_no_implementation():
+    allowed = ("overlay/interface/", "overlay/session/", "overlay/proof/matrix/")
+    implementations = [
+        (name, what)
+        for name in ("backend", "data_path", "removal")
+        for _, what in imports(f"overlay/interface/{name}", at_run_time=True)
+        if what.startswith("overlay/") and not what.startswith(allowed)
+    ]
+    assert implementations == []
+
+
+def test_package_does_not_import_the_former_backend_module():
+    assert [m for m in MODULES for _, what in imports(m) if f"{what}/".startswith("overlay/backend/")] == []
+
+
 def test_third_parties_stay_at_the_edge():
     strays = [
         (module, what)
@@ -121,7 +170,7 @@ QUESTIONS = {
         *BETWEEN_BACKENDS,
         *WANTED,
         "backends/",
-        "overlay/backend",
+        "overlay/interface/lookup",
         "cli/fleet",
         "cli/runner",
         "cli/report/new_inventory",
@@ -138,6 +187,36 @@ def test_only_a_backend_knows_which_one_is_in_use():
         if isinstance(node, ast.Attribute) and not module.startswith(QUESTIONS.get(node.attr, ""))
     ]
     assert asked == []
+
+
+DATA_PATH_READS = {
+    # These fill in the inventory's `routed:` key, or refuse it.
+    ("inventory/build", "wanted.routed"),
+    ("cli/fleet", "chosen.routed"),
+    ("overlay/driver/data_path", "fleet.routed"),
+    # These facts hold the value.
+    ("remote/facts/engine", "self.routed"),
+    ("remote/facts/host", "self.routed"),
+    ("remote/facts/live", "host.routed"),
+    # Backends of other packages may still set this flag.
+    ("overlay/backend", "self.overlay_driver"),
+    # Only the word is the same: whether the kernel follows the tunnel's routes, and the name of a check.
+    ("overlay/doctor/tunnel", "tunnel.routed"),
+    ("overlay/tunnel/move", "t.routed"),
+    ("overlay/preflight/checks", "network.routed"),
+}
+"""Every read of `.routed` and `.overlay_driver` in shared code. Other code asks a `DataPath`."""
+
+
+def test_shared_code_does_not_test_for_a_routed_network():
+    reads = {
+        (module, ast.unparse(node))
+        for module in MODULES
+        if not module.startswith(("agent/", "backends/routed/", "backends/choice"))
+        for node in nodes(module)
+        if isinstance(node, ast.Attribute) and node.attr in ("routed", "overlay_driver")
+    }
+    assert reads == DATA_PATH_READS
 
 
 def test_only_a_backend_asks_for_managers_or_compares_nouns():

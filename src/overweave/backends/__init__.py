@@ -1,1 +1,1 @@
-"""What carries an overlay: one folder for each backend, behind `overlay.backend.Backend`."""
+"""What carries an overlay: one folder for each backend, behind `overlay.interface`."""

@@ -15,8 +15,8 @@ from overweave.core.frozen import frozen
 from overweave.core.model import Fleet, Host
 from overweave.core.not_asked import NotAsked
 from overweave.inventory.hosts_option import parse_host
-from overweave.overlay.backend import backend_of
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.session import Session
 from overweave.remote.steps import Plan
 

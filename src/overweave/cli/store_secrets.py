@@ -11,8 +11,8 @@ from overweave.core.command import Secret
 from overweave.core.errors import Refused, UsageError
 from overweave.core.files import write_atomically
 from overweave.overlay import changes
-from overweave.overlay.backend import backend_of
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.proof.place import refuse_without_network
 from overweave.overlay.rotate_certificates import deploy_new_ca
 from overweave.overlay.rotate_keys import plan_new_keys

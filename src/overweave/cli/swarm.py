@@ -13,8 +13,8 @@ from overweave.cli.report import data
 from overweave.core.errors import UsageError
 from overweave.core.model import ALL_AT_ONCE
 from overweave.overlay import changes, deploy
-from overweave.overlay.backend import backend_of
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.apply.run import apply
 from overweave.remote.steps import some
 

@@ -36,3 +36,9 @@ def installed() -> dict[str, str]:
 def find(name: str) -> str:
     """The place of a backend; "" if there is none of this name."""
     return built_in().get(name) or installed().get(name, "")
+
+
+def list_data_paths() -> list[str]:
+    """Return the place of each data path that a backend of this package defines, as ``module:name``."""
+    files = sorted(Path(__file__).parents[1].glob("backends/*/data_path.py"))
+    return [f"overweave.backends.{file.parent.name}.data_path:DATA_PATH" for file in files]

@@ -14,11 +14,11 @@ from overweave.core.not_asked import unanswered
 from overweave.networks.declared.plan import has_declared_networks, removal, without_listed
 from overweave.overlay import monitor, mtu_probing, python
 from overweave.overlay.addresses import own_addresses
-from overweave.overlay.backend import backend_of
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.converge import converge
 from overweave.overlay.firewall import plans as firewall
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.leaving import answering
 from overweave.overlay.occupied import in_use
 from overweave.overlay.preflight import migration

@@ -9,10 +9,10 @@ from overweave.core.findings import refusals
 from overweave.core.model import Batch, Fleet
 from overweave.overlay import changes, monitor
 from overweave.overlay.addresses import underlay_addresses
-from overweave.overlay.backend import backend_of
 from overweave.overlay.firewall.plans import closing, opening
 from overweave.overlay.firewall.run import with_rules
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.network import existing_overlay, underlay_mtu
 from overweave.overlay.preflight.migration import under_way
 from overweave.overlay.proof.matrix import Matrix

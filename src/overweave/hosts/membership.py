@@ -15,12 +15,12 @@ from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Host
 from overweave.networks.declared.plan import departing, has_declared_networks
 from overweave.overlay import changes, deploy, monitor, mtu_probing, python
-from overweave.overlay.backend import backend_of
 from overweave.overlay.converge import converge
 from overweave.overlay.doctor import repair
 from overweave.overlay.firewall import plans as firewall
 from overweave.overlay.firewall.run import with_rules
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.leaving import WHY, gather_live
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.proof_record import is_proven

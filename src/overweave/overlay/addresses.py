@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import field, replace
+from dataclasses import replace
 from ipaddress import IPv4Interface, IPv6Interface, ip_address
 from types import MappingProxyType
 
 from overweave.core.errors import Refused, refuse
-from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6
 from overweave.core.model import Host, Tunnel
 from overweave.remote.facts.fleet import FleetFacts
@@ -17,11 +16,11 @@ from overweave.remote.facts.interfaces import Interface, Interfaces
 from overweave.remote.facts.parsing import ip
 from overweave.remote.facts.tunnel import INTERFACE
 
-from .backend import backend_of
+from .interface.advertise import ENGINE_PORT as ENGINE_PORT
+from .interface.advertise import Advertise as Advertise
+from .interface.lookup import backend_of
 from .tunnel.interface import kept_address, tunnel_interfaces, tunnel_mtu
 
-ENGINE_PORT = 2376
-"""Nothing listens on it. It is only a part of an engine's name in the store, ``address:port``."""
 IPV4, IPV6 = "127.0.0.1", "::1"
 """A family, as an address of it."""
 Hosts = Mapping[str, tuple[Host, Interfaces, str]]
@@ -31,26 +30,6 @@ BESIDE_NODES = "in one subnet with the swarm's nodes"
 SHARED, OF_DEFAULT_ROUTE = "its only one in a subnet of all hosts", "the source of its default route"
 INFERRED = (SHARED, OF_DEFAULT_ROUTE)
 """The reasons that count where ssh reaches a host at an address that is not its own."""
-
-
-@frozen
-class Advertise:
-    """The address that a host advertises. ``setting``: the interface if the inventory names one, else the
-    address. ``why`` it is this address."""
-
-    interface: str
-    address: str
-    mtu: int
-    setting: str
-    why: str = field(default="", compare=False)
-
-    @property
-    def flag(self) -> str:
-        return f"{self.setting}:{ENGINE_PORT}"
-
-    @property
-    def node(self) -> str:
-        return f"{self.address}:{ENGINE_PORT}"
 
 
 def _at(interface: Interface, address: str, why: str) -> Advertise:

@@ -32,8 +32,8 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import RemoveContainer, RunContainer, some
 
-from .backend import backend_of
 from .images import probe_image
+from .interface.lookup import backend_of
 
 FOREVER = 2**31 - 1
 """Seconds. Not every `sleep` knows "infinity"."""

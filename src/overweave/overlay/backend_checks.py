@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field
 from typing import TYPE_CHECKING, TypeVar
 
-from overweave.core.findings import Severity
+from overweave.core.findings import Finding, Severity
 from overweave.core.frozen import frozen
 from overweave.remote.steps import Plan, Step
 
@@ -16,12 +16,13 @@ if TYPE_CHECKING:
     from overweave.remote.facts.host import HostFacts
     from overweave.remote.facts.live import Live
 
-    from .doctor.checks import Check as DoctorCheck
     from .doctor.fault import Fault
     from .doctor.places import Places
-    from .preflight.checks import Check
-    from .preflight.needed_ports import Need
+    from .interface.ports import Need
     from .session import Session
+
+    Check = Callable[[FleetFacts], Iterable[Finding]]
+    DoctorCheck = Callable[[Live, Places], Iterable[Fault]]
 
 C = TypeVar("C")
 Added = Mapping[C | None, Sequence[C]]

@@ -28,8 +28,8 @@ from overweave.remote.steps import Plan, RemoveContainer, RemoveNetwork, RunCont
 from overweave.remote.undo import network_words
 
 from . import anchor
-from .backend import backend_of, no_store
 from .gather import gather_facts
+from .interface.lookup import backend_of, no_store
 from .network import spec_of
 from .session import Session
 from .tunnel.move import unrouted

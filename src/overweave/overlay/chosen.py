@@ -10,6 +10,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import some
 
 from .addresses import INFERRED, underlay_addresses
+from .interface.lookup import find_subnet_manager
 from .network import kept_overlay, underlay_mtu
 from .tunnel.connections import recorded_endpoints
 
@@ -48,8 +49,8 @@ def choices(facts: FleetFacts) -> Chosen:
 def _mtu(facts: FleetFacts) -> tuple[int | None, str]:
     own = underlay_addresses(facts)[0].values()
     if facts.fleet.network.mtu:
-        by_flannel = facts.fleet.routed.mode == "flannel"
-        return facts.fleet.network.mtu, "flannel passes it" if by_flannel else "it was given"
+        manager = find_subnet_manager(facts.fleet)
+        return facts.fleet.network.mtu, f"{manager} passes it" if manager else "it was given"
     if network := kept_overlay(facts):
         return underlay_mtu(network, (one.address for one in own)), "the network has it"
     if tunnels := [host.tunnel.settings.mtu for host in facts.hosts.values() if host.tunnel.settings]:

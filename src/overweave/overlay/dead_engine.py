@@ -7,7 +7,7 @@ import shlex
 
 from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, version
 from overweave.core.findings import Finding, error, warning
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts

@@ -23,12 +23,12 @@ from overweave.remote.steps.packages import hosts_getting_docker
 
 from . import image_sources, install_docker
 from . import plan as overlay_plan
-from .backend import backend_of
 from .chosen import Chosen, choices
 from .converge import converge
 from .gather import gather_facts
 from .gather_details import gather_details
 from .images import missing_archives
+from .interface.lookup import backend_of
 from .layers import folded, rank
 from .plan import plan_deployment
 from .session import Session

@@ -12,7 +12,7 @@ from overweave.remote.facts.routing import Flow, Traffic
 from overweave.remote.facts.tunnel import INTERFACE
 
 from .addresses import Advertise, addresses, underlay_addresses, vxlan_port
-from .backend import backend_of
+from .interface.lookup import backend_of
 
 GOSSIP = "tcp/7946"
 

@@ -13,7 +13,7 @@ from ipaddress import IPv4Network
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.known import PRIVATE, SHARED, NeededSubnet, once, subnets_of
 
-from .backend import backend_of
+from .interface.lookup import backend_of
 
 ENGINES_POOL = IPv4Network("10.0.0.0/8")
 """A swarm takes a /24 from here for each of its networks, unless it has another pool."""

@@ -35,9 +35,9 @@ from overweave.remote.steps import (
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 from .addresses import addresses
-from .backend import backend_of
 from .engine_defaults import flag_values
 from .free_subnets import Spans, common, free_bridge_subnet
+from .interface.lookup import backend_of
 
 POOLS = (
     *((IPv4Network(f"172.{number}.0.0/16"), 16) for number in range(17, 32)),
@@ -76,7 +76,7 @@ def spec(subnet: IPv4Network, mtu: int = 0) -> dict[str, Any]:
 
 def hosts_that_need_bridge(facts: FleetFacts) -> dict[str, str]:
     """Hosts whose engines must not create the bridge themselves, each with the reason."""
-    if not backend_of(facts.fleet).overlay_driver:
+    if not backend_of(facts.fleet).data_path.needs_gateway_bridge:
         return {}
     small = [name for name in facts.fleet.names if facts.hosts[name].running] if _mtu(facts) else []
     reasons = dict.fromkeys(small, "its packets have to fit into the tunnel") | risks(facts)

@@ -15,7 +15,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts, gather_host
 from overweave.remote.facts.swarm.nodes import ERROR
 
-from .backend import backend_of, with_backend
+from .interface.lookup import backend_of, with_backend
 from .monitor import resolve_monitor
 from .network import has_probes
 from .session import Session

@@ -16,10 +16,10 @@ from overweave.remote.facts.between.paths import PairFacts
 from overweave.remote.facts.fleet import FleetFacts
 
 from .addresses import Advertise, addresses, vxlan_port
-from .backend import backend_of
 from .chosen import explanations
 from .flows import flows, in_vpn
 from .install_docker import gather_offers
+from .interface.lookup import backend_of
 from .monitor import wanted_monitor
 from .network import kept_overlay
 from .path_mtu import bottleneck

@@ -16,7 +16,10 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import ProvideImage, RemoveFile, RemoveImage, Step
 
-from .backend import backend_of
+from .interface.lookup import (
+    backend_of,
+    serves_other_network,
+)
 
 
 def probe_image(fleet: Fleet, host: HostFacts) -> str:
@@ -95,7 +98,7 @@ def forget_deployment(fleet: Fleet, host: HostFacts) -> list[Step]:
     # The images of a stopped engine can't be removed yet, and must not be forgotten.
     if host.before is None or (isinstance(host.engine, Engine) and not host.engine.running):
         return []
-    if host.routed.there and not host.routed.is_of(fleet.network.name):
+    if serves_other_network(host, fleet.network.name):
         return []
     brought = (*backend_of(fleet).images(fleet), probe_image(fleet, host), OWN_IMAGE)
     record = RemoveFile(host.name, "the host is as it was", RECORD_PATH, with_folder=True)

@@ -35,7 +35,7 @@ from overweave.remote.steps import Plan, Stage, Step, WriteSecret, make_plan
 from overweave.remote.steps.monitor import RunMonitor, StartMonitor, remove_monitor
 
 from .addresses import Advertise, underlay_addresses
-from .backend import backend_of
+from .interface.lookup import backend_of
 from .tunnel.interface import inner_addresses
 
 START_SCRIPT = f"""\

@@ -7,15 +7,10 @@ from typing import Any
 
 from overweave.core.ip import IPV6_HEADER_EXTRA, is_ipv6
 from overweave.core.model import (
-    ENCRYPTED,
-    ESP_EXPANSION,
-    ESP_UNIT,
     MTU_OPTION,
-    OVERHEAD_LABEL,
     OWN_LABELS,
     PROBE_LABEL,
     VNIS_OPTION,
-    VXLAN_OVERHEAD,
     WIREGUARD_OVERHEAD,
     Fleet,
 )
@@ -24,14 +19,16 @@ from overweave.remote.facts.absent import Absent
 from overweave.remote.facts.engine import Engine, NetworkFact, Pool
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.parsing import number
 from overweave.remote.steps import RemoveContainer, RemoveNetwork
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 from . import anchor
 from .addresses import addresses
-from .backend import backend_of
 from .engine_defaults import default_option_keys, supports_default_options
+from .interface.lookup import (
+    backend_of,
+    find_data_path,
+)
 
 LEFT_OVER = "a proof that was broken off left it"
 
@@ -135,19 +132,13 @@ def kept_overlay(facts: FleetFacts) -> NetworkFact | None:
 def container_mtu(network: NetworkFact) -> int:
     """Bytes that a container on a network can send in one packet, as the network was created, whatever the
     underlay's MTU is now."""
-    if network.routed:
-        return int(network.options.get(MTU_OPTION, 1500))
-    size = underlay_mtu(network) - VXLAN_OVERHEAD
-    if ENCRYPTED not in network.options:
-        return size
-    return (size - ESP_EXPANSION) // ESP_UNIT * ESP_UNIT
+    return find_data_path(network).compute_container_mtu(network)
 
 
 def underlay_mtu(network: NetworkFact, vteps: Iterable[str] = ()) -> int:
     """The MTU that a network needs between the hosts at ``vteps``, whatever their MTU is now. Without
     ``vteps``: over IPv4, which is the network's MTU option."""
-    overhead = number(network.labels.get(OVERHEAD_LABEL, "")) if network.routed else 0
-    return int(network.options.get(MTU_OPTION, 1500)) + (overhead or 0) + unreserved(vteps)
+    return find_data_path(network).compute_underlay_mtu(network) + unreserved(vteps)
 
 
 def network_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:

@@ -7,7 +7,7 @@ from overweave.remote.facts.engine import MANAGED_LABELS, Container, Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RemoveNetwork, some
 
-from .backend import backend_of
+from .interface.lookup import backend_of
 
 
 def in_use(facts: FleetFacts, plan: Plan) -> list[Refused]:

@@ -27,7 +27,7 @@ from overweave.remote.steps.monitor import RunMonitor, StartMonitor
 from overweave.remote.steps.routed import RunRouted
 
 from . import gateway_bridge, monitor, mtu_probing, python
-from .backend import backend_of
+from .interface.lookup import backend_of
 from .network import LEFT_OVER
 from .tunnel import move
 from .tunnel.phases import close_ports, install

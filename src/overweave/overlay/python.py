@@ -11,9 +11,9 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.python import FAILED
 from overweave.remote.steps import Plan, RemoveFile, RemoveUnit, Stage, Step, make_plan
 from overweave.remote.steps.packages import InstallPython, RemovePython
-from overweave.remote.steps.routed import RemoveRouted
 
 from .images import provide_busybox, remove_images
+from .interface.lookup import load_data_paths
 
 PACKAGES = {
     "apt-get": ("python3", "python3.8"),
@@ -45,9 +45,11 @@ def _staying_without(facts: FleetFacts) -> list[str]:
 def left_by(facts: FleetFacts, names: Collection[str], removal: Plan) -> list[str]:
     """The hosts that have no boot unit and no slice after a ``removal``: nothing of ours stays there."""
     leaving = {s.host for s in removal.steps if isinstance(s, RemoveUnit) and s.unit == boot_unit.UNIT}
-    unrouted = {step.host for step in removal.steps if isinstance(step, RemoveRouted)}
-    left = (name for name in names if name in leaving or not facts.hosts[name].boot.files)
-    return [name for name in left if name in unrouted or not facts.hosts[name].routed.there]
+    left = [name for name in names if name in leaving or not facts.hosts[name].boot.files]
+    for path in load_data_paths():
+        uninstalled = path.list_uninstalled_hosts(removal)
+        left = [name for name in left if name in uninstalled or not path.is_installed(facts.hosts[name])]
+    return left
 
 
 def install(facts: FleetFacts, names: Collection[str]) -> Plan:

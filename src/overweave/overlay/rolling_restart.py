@@ -20,7 +20,7 @@ from overweave.remote.steps import (
     make_plan,
 )
 
-from .backend import backend_of
+from .interface.lookup import backend_of
 from .network import users_containers
 from .restarts import deleted, restart
 from .session import Session

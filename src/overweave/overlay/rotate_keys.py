@@ -13,7 +13,7 @@ from overweave.remote.facts.monitor import KEY as MONITOR_KEY
 from overweave.remote.steps import Plan, RemoveFile, Stage, WriteSecret, make_plan, some
 
 from . import monitor
-from .backend import backend_of
+from .interface.lookup import backend_of
 
 
 def plan_new_keys(facts: FleetFacts) -> Plan:

@@ -18,7 +18,12 @@ from overweave.remote.steps import some
 
 from .address_use import AddressUse, count_address_use
 from .addresses import addresses
-from .backend import Membership, Status, Words, backend_of
+from .interface.lookup import (
+    backend_of,
+    find_data_path,
+    load_data_paths,
+)
+from .interface.status import Membership, Status, Words
 from .monitor import wanted_monitor, why_stopped
 from .tunnel.interface import in_user_space, is_up
 from .tunnel.move import unrouted
@@ -130,12 +135,8 @@ def _describe_networks(facts: FleetFacts, status: Status) -> Iterator[str]:
     listed: dict[tuple[str, str], list[str]] = {}
     for name in facts.fleet.names:
         for network in facts.hosts[name].networks:
-            if network.routed:
-                listed.setdefault((network.name, f"{network.name} {network.routed} (routed)"), []).append(
-                    name
-                )
-            elif network.driver == "overlay":
-                line = f"{network.name} {', '.join(network.subnets)} ({network.scope}, id {network.id[:12]})"
+            if network.spans_hosts:
+                line = find_data_path(network).describe_network(network)
                 listed.setdefault((network.name, line), []).append(name)
     for (network_name, line), on in listed.items():
         yield line if status.listing(facts, network_name) <= {*on} else f"{line}, only on {', '.join(on)}"
@@ -154,7 +155,7 @@ def _is_deployed(facts: FleetFacts) -> bool:
         or host.member.there
         or (isinstance(host.unit, Unit) and host.unit.will_use_store)
         or host.tunnel.settings
-        or host.routed.there
+        or any(path.is_installed(host) for path in load_data_paths())
         for host in facts.hosts.values()
     )
 

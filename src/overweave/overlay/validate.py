@@ -14,12 +14,12 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage, make_plan
 
 from . import anchor, gateway_bridge, python
-from .backend import backend_of
 from .changes import apply_plan
 from .doctor.lower_layers import causes_first, explain_hanging
 from .gather import gather_facts
 from .image_sources import lent
 from .images import busybox_for, probe_image, provide
+from .interface.lookup import backend_of
 from .network import has_probes, remove_left_over_probes
 from .session import Session
 

@@ -12,7 +12,7 @@ from overweave.core.engine_versions import version as version_of
 from overweave.core.errors import Refused
 from overweave.core.model import IMAGES, Fleet
 from overweave.overlay.addresses import known_addresses
-from overweave.overlay.backend import Backend
+from overweave.overlay.driver.backend import OverlayDriverBackend
 from overweave.overlay.session import Session
 from overweave.remote import certificates
 from overweave.remote.facts.fleet import FleetFacts
@@ -22,16 +22,16 @@ from . import deploy, gather, placement
 from .connection import refuse_without_consul, store_client
 
 if TYPE_CHECKING:
-    from overweave.overlay.backend import Status
     from overweave.overlay.backend_checks import Checks
     from overweave.overlay.backend_removal import Removal
+    from overweave.overlay.interface.status import Status
 
 
 PROVEN = "overweave/proven/"
 """Store keys under which a proof is recorded, by network."""
 
 
-class ClusterStoreBackend(Backend):
+class ClusterStoreBackend(OverlayDriverBackend):
     noun, scope = "store", "global"
     unique_names = needs_anchors = True
 

@@ -8,7 +8,7 @@ from overweave.core.errors import Refused
 from overweave.core.model import Fleet
 from overweave.core.protocols import Stream
 from overweave.core.store_protocols import ClusterStore, EtcdStore, KeyValue
-from overweave.overlay.backend import no_store
+from overweave.overlay.interface.lookup import no_store
 from overweave.overlay.session import Session
 from overweave.remote.clients import etcd
 from overweave.remote.clients.tls import TlsStream

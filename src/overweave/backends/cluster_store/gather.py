@@ -12,8 +12,8 @@ from overweave.core.errors import ConnectionProblem, NoWayToPorts, StoreError
 from overweave.core.parallel import meanwhile
 from overweave.core.store_protocols import ClusterStore, EtcdStore
 from overweave.overlay.addresses import ENGINE_PORT, addresses
-from overweave.overlay.backend import no_store
 from overweave.overlay.gather import ask_until, gather_facts
+from overweave.overlay.interface.lookup import no_store
 from overweave.overlay.session import Session
 from overweave.remote import certificates
 from overweave.remote.certificates import Issuer

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import addresses, own_addresses
-from overweave.overlay.backend import Membership, Status, Words
+from overweave.overlay.interface.status import Membership, Status, Words
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.gossip.islands import unseen

@@ -10,7 +10,7 @@ from overweave.agent.routed_config import FLANNEL
 from overweave.core.command import Secret
 from overweave.core.errors import Refused
 from overweave.core.model import Batch
-from overweave.overlay.backend import Backend
+from overweave.overlay.base_backend import BaseBackend
 from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -19,18 +19,20 @@ from overweave.remote.steps import Plan, RemoveNetwork
 from overweave.remote.steps.policy import SetPolicy
 
 from . import deploy, flannel, network, preflight
+from .data_path import DATA_PATH
 from .replacement import add_reconnections
 
 if TYPE_CHECKING:
-    from overweave.overlay.backend import Status
     from overweave.overlay.backend_checks import Checks
     from overweave.overlay.backend_removal import Removal
+    from overweave.overlay.interface.status import Status
     from overweave.overlay.session import Session
 
 
-class RoutedBackend(Backend):
+class RoutedBackend(BaseBackend):
     noun, scope = "routed network", "local"
-    overlay_driver, ipv6 = False, True
+    data_path = DATA_PATH
+    ipv6 = True
     skips_unreachable = reconnects_containers = True
     convergence_seconds = 10.0
     instead_of_store = "`fab status` shows its slices; each host has the list of all"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from overweave.agent.routed_config import FLANNEL
-from overweave.overlay.backend import Membership, Status, Words
+from overweave.overlay.interface.status import Membership, Status, Words
 from overweave.remote.facts.fleet import FleetFacts
 
 from . import flannel, slices

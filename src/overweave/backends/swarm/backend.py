@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from overweave.core.model import VXLAN_PORT, Batch
 from overweave.core.names import SWARM_NAMES, fits_swarm
-from overweave.overlay.backend import Backend
+from overweave.overlay.driver.backend import OverlayDriverBackend
 from overweave.overlay.free_subnets import swarm_pool
 from overweave.overlay.proof.again import SWARM_SETTLE_SECONDS
 from overweave.overlay.session import Session
@@ -20,12 +20,12 @@ from . import deploy, endpoints, gather, managers, nodes, staying
 from .preflight import swarm_nodes
 
 if TYPE_CHECKING:
-    from overweave.overlay.backend import Status
     from overweave.overlay.backend_checks import Checks
     from overweave.overlay.backend_removal import Removal
+    from overweave.overlay.interface.status import Status
 
 
-class SwarmBackend(Backend):
+class SwarmBackend(OverlayDriverBackend):
     noun = scope = "swarm"
     attachable = keeps_addresses = ipv6 = True
     convergence_seconds = SWARM_SETTLE_SECONDS

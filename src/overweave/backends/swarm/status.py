@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from overweave.core.printable import one_line
 from overweave.overlay.addresses import own_addresses
-from overweave.overlay.backend import Membership, Status, Words
+from overweave.overlay.interface.status import Membership, Status, Words
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import LOCKED, READY, Node

@@ -9,7 +9,7 @@ from functools import cached_property
 from overweave.core.frozen import frozen
 from overweave.core.model import SWARM, Fleet
 from overweave.overlay.addresses import Advertise, addresses
-from overweave.overlay.backend import with_backend
+from overweave.overlay.interface.lookup import with_backend
 from overweave.overlay.network import users_containers
 from overweave.remote.facts.before import MOVE
 from overweave.remote.facts.docker_unit import Unit

@@ -9,8 +9,8 @@ from overweave.core.declared_networks import LABEL, WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.model import ANCHOR_LABEL, ANCHOR_PREFIX
 from overweave.overlay import anchor
-from overweave.overlay.backend import backend_of
 from overweave.overlay.images import provide_images
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.networks import HostNetworks
 from overweave.remote.steps import Plan, RemoveContainer, RemoveNetwork, RunContainer, Step, some

@@ -9,8 +9,8 @@ from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.overlay import anchor
-from overweave.overlay.backend import backend_of
 from overweave.overlay.engine_defaults import default_option_keys
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.containers import ContainerFact
 from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
@@ -52,9 +52,7 @@ class NetworkChanges:
         self.refused += _refuse_equal_names(network, self.facts.fleet)
         hosts = _hosts_to_change(network, existing, self.facts)
         if not hosts and network.everywhere:
-            hint = "`fab deploy-overlay` gives them a cluster store or a swarm first"
-            if not backend_of(self.facts.fleet).overlay_driver:
-                hint = "the routed backend has only its own network: remove this one from `networks:`"
+            hint = backend_of(self.facts.fleet).data_path.no_overlay_hint
             self.refused.append(Refused(f"no engine here can create the overlay {network.name}", hint=hint))
         for host in hosts:
             spec, scope = body(network, host, self.facts), scope_of(network, self.facts.fleet)

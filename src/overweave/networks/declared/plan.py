@@ -9,7 +9,7 @@ from overweave.core.declared_networks import LABEL, Joining, WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.overlay import anchor
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.network import remove_left_over_probes
 from overweave.remote.facts.declared_networks import CONNECTED, note
 from overweave.remote.facts.engine import Engine

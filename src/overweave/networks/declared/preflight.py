@@ -12,8 +12,8 @@ from overweave.core.declared_networks import BRIDGE, MACVLAN, ON_PARENT, WantedN
 from overweave.core.findings import Finding, error, warning
 from overweave.core.ip import ipv4_networks
 from overweave.core.model import ENCRYPTED
-from overweave.overlay.backend import backend_of
 from overweave.overlay.free_subnets import common, free_bridge_subnet
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.preflight import advisories
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.known import NeededSubnet

@@ -12,10 +12,10 @@ from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.overlay import changes
 from overweave.overlay import validate as overlay_validate
-from overweave.overlay.backend import backend_of
 from overweave.overlay.converge import converge
 from overweave.overlay.firewall.plans import opening
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.run import prove

@@ -11,7 +11,7 @@ from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED, MTU_OPTION, VNIS_OPTION, Fleet
 from overweave.core.printable import visible
 from overweave.inventory.yaml_text import typed_text
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.network import further_mtu_option, mtu_option, with_mtu_option
 from overweave.remote.facts.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts

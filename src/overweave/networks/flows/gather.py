@@ -14,9 +14,12 @@ from overweave.agent.policy import EGRESS, INGRESS, LAST_PORT, RANGES, Policy, R
 from overweave.agent.records import is_ip
 from overweave.core.errors import Refused
 from overweave.core.printable import one_line
-from overweave.overlay.backend import backend_of
 from overweave.overlay.check.agents import LIFE_SECONDS, Agent
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import (
+    backend_of,
+    load_data_paths,
+)
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -80,9 +83,9 @@ def gather_flows(
             f"there is no network {network} that spans these hosts",
             hint=hint or "`fab networks` lists them, and --network NAME chooses another",
         )
-    routed = (host.routed for host in hosts.values() if host.routed.is_of(network))
-    agent = max(routed, key=lambda its: (bool(its.config), bool(its.policy)), default=None)
-    policy = Policy(agent.policy, agent.config) if agent and agent.config else None
+    policy = next(
+        filter(None, (path.find_policy(hosts.values(), network) for path in load_data_paths())), None
+    )
     ranges = (
         policy.config.ranges if policy else sorted({one for its in having.values() for one in its.subnets})
     )
@@ -99,7 +102,7 @@ def gather_flows(
             ranges,
             list(_addresses(hosts[name])),
             list(apart),
-            bool(hosts[name].routed.policy),
+            any(path.enforces_policy(hosts[name]) for path in load_data_paths()),
         )
         with closing(Agent(session, session.hosts[name], "flows")) as program:
             try:

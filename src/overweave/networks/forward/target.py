@@ -11,6 +11,9 @@ from overweave.core.errors import Refused, UsageError
 from overweave.core.frozen import frozen
 from overweave.core.printable import one_line
 from overweave.networks.trace.find_container import Backend, choose
+from overweave.overlay.interface.lookup import (
+    find_data_path,
+)
 from overweave.overlay.session import Session
 from overweave.overlay.syn_verdicts import some
 from overweave.remote.facts.attachments import Attachment, inspect_aliases, list_attachments
@@ -90,10 +93,11 @@ def find(session: Session, target: Target) -> list[Backend]:
 
 
 def _are_apart(session: Session, found: Sequence[tuple[str, Attachment]]) -> bool:
-    """Whether they are on different networks of one name. Each slice of a routed one has its own id."""
+    """Whether they are on different networks of one name."""
     hosts = {one.network: host for host, one in found}
     networks = (parse_network(session.hosts[host].engine.network(id_)) for id_, host in hosts.items())
-    return len(hosts) > 1 and len({network.routed or network.id for network in networks}) > 1
+    identifiers = (find_data_path(network).identify_network(network) for network in networks)
+    return len(hosts) > 1 and len(set(identifiers)) > 1
 
 
 def find_first(session: Session, target: Target) -> tuple[Target, list[Backend]]:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from overweave.agent.ping import SMALL
 from overweave.core.model import VXLAN_OVERHEAD
 
-from . import between_hosts, routed
+from . import between_hosts
 from . import on_host as local
 from .capture import Capture, Sight
 from .echo import Echo
@@ -39,8 +39,8 @@ AFTER_INTERFACE = (
 def network_of(source: End, target: End) -> Network:
     """The network that two containers share, as the kernels show it."""
     endpoint = source.endpoint
-    if source.side.routed and source.side.host != target.side.host:
-        return Network(endpoint.network, endpoint.network_id, routed.DRIVER)
+    if source.side.carrier and source.side.host != target.side.host:
+        return Network(endpoint.network, endpoint.network_id, source.side.carrier.driver)
     overlay = source.side.overlay or target.side.overlay
     if overlay or source.side.host != target.side.host:
         return Network(endpoint.network, endpoint.network_id, "overlay")
@@ -58,8 +58,8 @@ def trace_path(source: End, target: End, network: Network, *, known: Mapping[str
         local.port(near, source),
         local.bridge(near, network),
     ]
-    if network.driver == routed.DRIVER:
-        hops += [*routed.hops(source, target, network, known), local.bridge(far, network)]
+    if (carrier := source.side.carrier) and network.driver == carrier.driver:
+        hops += [*carrier.list_hops(source, target, network, known), local.bridge(far, network)]
     elif source.side.host != target.side.host:
         vtep = target.side.vtep
         hops += [

@@ -7,9 +7,7 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import field, replace
 
-from overweave.agent.policy import Rule
-from overweave.agent.routed_config import Config
-from overweave.core.command import query, query_file, query_script
+from overweave.core.command import Result, query, query_file, query_script
 from overweave.core.frozen import frozen
 from overweave.core.model import VXLAN_PORT
 from overweave.core.printable import one_line
@@ -22,9 +20,10 @@ from overweave.remote.facts.firewall import Firewall
 from overweave.remote.facts.namespaces import HOST, Link, Namespace
 from overweave.remote.facts.parsing import ip, ipv4, reading_answer
 from overweave.remote.facts.question import Question, ask_all
-from overweave.remote.facts.routed import RULES, SETTINGS, config_of, policy_of
 from overweave.remote.facts.swarm import certificate
 from overweave.remote.facts.tunnel import TunnelFacts
+
+from .tracer import Carrier, load_tracers
 
 
 @frozen
@@ -55,9 +54,8 @@ class Side:
     tunnel: TunnelFacts = field(default_factory=TunnelFacts)
     below: Mapping[str, RouteTo] = field(default_factory=dict)
     uses_store: bool = False
-    routed: Config | None = None
-    """Its settings, if the network is a routed one."""
-    policy: tuple[Rule, ...] = ()
+    carrier: Carrier | None = None
+    """None if one of Docker's own drivers carries the network."""
 
     @property
     def links(self) -> Sequence[Link]:
@@ -72,8 +70,8 @@ class Side:
     @property
     def port(self) -> int:
         """UDP, of the overlay's vxlan device."""
-        if self.routed:
-            return self.routed.port
+        if self.carrier:
+            return self.carrier.port
         return next((v.port for v in (self.overlay.vxlans() if self.overlay else ()) if v.port), VXLAN_PORT)
 
 
@@ -97,18 +95,18 @@ def gather_ends(reader: Reader, ends: Sequence[ContainerFact], network_id: str) 
     overlay = namespaces.pattern(network_id) if re.fullmatch(r"[0-9a-z]{10,64}", network_id) else ""
     paths = {end.id: end.sandbox for end in ends if end.running}
     question = namespaces.ask("", *paths.values(), *([overlay] if overlay else []))
-    answer, routing, rules, flag, file, *kept = reader.ask(
-        question.query, SETTINGS, RULES, *_ENGINE, *certificate.question.queries
-    )
+    tracer_queries = [one for tracer in load_tracers() for one in tracer.queries]
+    answer, *results = reader.ask(question.query, *tracer_queries, *_ENGINE, *certificate.question.queries)
+    flag, file, *kept = results[len(tracer_queries) :]
     spaces = namespaces.parse_namespaces(answer, question.mark)
     own = spaces.get(HOST)
     settings = parse_daemon_json(file).settings
     flag_or_setting = flag.stdout.strip() or str(settings.get("cluster-advertise") or "")
     node = certificate.question.parse(kept)
-    config, endpoint = config_of(routing.stdout), ends[0].endpoint(network_id)
-    routed = config if config and endpoint and endpoint.network == config.network else None
-    if routed:
-        vtep = routed.own.address
+    endpoint = ends[0].endpoint(network_id)
+    carrier = _parse_carrier(results, endpoint.network) if endpoint else None
+    if carrier:
+        vtep = carrier.vtep
     elif flag_or_setting:
         vtep = parse_advertised(flag_or_setting, own)
     else:
@@ -120,9 +118,18 @@ def gather_ends(reader: Reader, ends: Sequence[ContainerFact], network_id: str) 
         sandboxes={id: spaces[path] for id, path in paths.items() if path in spaces},
         vtep=vtep or ip(reader.reached_at),
         uses_store=bool(flag_or_setting),
-        routed=routed,
-        policy=policy_of(rules.stdout) if routed else (),
+        carrier=carrier,
     )
+
+
+def _parse_carrier(results: Sequence[Result], network: str) -> Carrier | None:
+    """Return the carrier that a tracer finds. ``results`` start with the answers to all tracers, in order."""
+    for tracer in load_tracers():
+        count = len(tracer.queries)
+        if carrier := tracer.parse_carrier(results[:count], network):
+            return carrier
+        results = results[count:]
+    return None
 
 
 def parse_advertised(value: str, own: Namespace | None) -> str:

@@ -78,8 +78,8 @@ def gather_ends(session: Session, ends: Sequence[ContainerFact], network_id: str
 
     def gather_underlay(name: str) -> Side:
         peers = [sides[other].vtep for other in hosts if other != name]
-        if sides[name].routed:
-            peers += [e.address for end in ends if end.host != name and (e := end.endpoint(network_id))]
+        if carrier := sides[name].carrier:
+            peers += carrier.list_route_targets([end for end in ends if end.host != name], network_id)
         return sides_of.gather_underlay(session.hosts[name], sides[name], peers)
 
     sides = session.each(hosts, gather_side).all()

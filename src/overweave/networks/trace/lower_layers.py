@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from overweave.core.errors import Refused, UsageError
 from overweave.core.findings import Outage
-from overweave.overlay.backend import with_backend
 from overweave.overlay.doctor.lower_layers import HANGS, dead_paths, outages
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import with_backend
 from overweave.overlay.layers import cause_of
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.connections import relays_of

@@ -1,17 +1,13 @@
-"""What a routed network's policy says of the packets that a trace has sent. Pure."""
+"""What a network's policy says of the packets that a trace has sent. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import replace
-from itertools import pairwise
 
-from overweave.agent import policy
-from overweave.agent.policy import EGRESS, ICMP, INGRESS, LAST_PORT, PROTOCOLS, Policy, Ports, describe
-from overweave.core.printable import one_line
+from overweave.agent.policy import ICMP, Ports
 
 from .ends import End
-from .model import Forbidden, Selecting, Trace, TracedPath
+from .model import Forbidden, Trace, TracedPath
 from .port import TCP, PortCheck
 
 
@@ -43,33 +39,7 @@ def with_port(trace: Trace, check: PortCheck, source: End, target: End) -> Trace
 
 def _forbidden(client: End, server: End, packet: Ports, *, dropped: bool) -> Forbidden | None:
     """Each of the two hosts judges both ends, by the policy that it has."""
-    ends = tuple(policy.End(end.endpoint.address, end.container.terms) for end in (client, server))
     for side in (client.side, server.side):
-        if side.routed and side.policy:
-            its = Policy(side.policy, side.routed)
-            if denial := its.denial(ends[0], ends[1], packet.protocol, packet.first):
-                selectors = ((n, describe(side.policy[n - 1].selector)) for n in denial.numbers)
-                return Forbidden(
-                    client.label,
-                    server.label,
-                    str(packet),
-                    "ingress" if denial.direction == INGRESS else "egress",
-                    tuple(Selecting(number, one_line(words, 100)) for number, words in selectors),
-                    tuple(map(str, _allowed(its, *ends))),
-                    dropped,
-                )
+        if side.carrier and (denial := side.carrier.find_denial(client, server, packet, dropped=dropped)):
+            return denial
     return None
-
-
-def _allowed(its: Policy, client: policy.End, server: policy.End) -> Iterator[Ports]:
-    """The verdict can only change where the ports of some entry begin or end."""
-    allows = [*(its.allowing(EGRESS, client.terms) or ()), *(its.allowing(INGRESS, server.terms) or ())]
-    for protocol in PROTOCOLS:
-        named = (span for allow in allows for span in allow.ports if span.protocol == protocol)
-        edges = sorted({0, LAST_PORT + 1, *(edge for span in named for edge in (span.first, span.last + 1))})
-        spans: list[Ports] = []
-        for first, end in pairwise(edges):
-            if not its.denial(client, server, protocol, first):
-                joins = spans and spans[-1].last + 1 == first
-                spans.append(Ports(protocol, spans.pop().first if joins else first, end - 1))
-        yield from spans

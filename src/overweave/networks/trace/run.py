@@ -17,7 +17,7 @@ from .find_container import Alias, by_service, choose, find_alias, matches
 from .follow import follow
 from .model import Stopped, Trace
 from .port import Port
-from .routed import as_one_network
+from .tracer import load_tracers
 
 
 def trace(
@@ -55,7 +55,8 @@ def trace(
             f"{source} and {target} are the same container", hint="name two different containers"
         )
     empty = Trace(f"{first.name} on {first.host}", f"{second.name} on {second.host}", alias=alias)
-    second = as_one_network(session, first, second)
+    for tracer in load_tracers():
+        second = tracer.align_network_ids(session, first, second)
     shared = common(first, second, alias.backends[0].network if alias else network)
     if isinstance(shared, Stopped):
         return replace(empty, stopped=shared)

@@ -5,11 +5,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from overweave.agent.policy import EVERY, HOSTS, describe
+from overweave.agent.policy import EVERY, describe
 from overweave.agent.records import ALLOWED, FORBIDDEN, TO_FLEET, Endpoint, Result
 from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
-from overweave.remote.facts.fleet import FleetFacts
 
 
 @frozen
@@ -43,14 +42,6 @@ class Reach:
 
     groups: tuple[Group, ...]
     cells: tuple[Cell, ...]
-
-
-def named_hosts(facts: FleetFacts) -> set[str]:
-    """Those that a rule tells from the others."""
-    agents = {name: facts.hosts[name].routed for name in facts.fleet.names}
-    rules = next((agent.policy for agent in agents.values() if agent.policy), ())
-    named = {name for rule in rules for allow in rule.allow if allow.kind == HOSTS for name in allow.values}
-    return {name for name, agent in agents.items() if agent.config and agent.config.own.name in named}
 
 
 def reach(results: Iterable[Result], endpoints: Sequence[Endpoint], named: Collection[str]) -> Reach | None:

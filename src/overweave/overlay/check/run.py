@@ -25,6 +25,9 @@ from overweave.core.parallel import meanwhile
 from overweave.overlay.doctor.examine import examine
 from overweave.overlay.doctor.silent import with_silent
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import (
+    load_data_paths,
+)
 from overweave.overlay.layers import rank
 from overweave.overlay.proof.choice import ISOLATION, OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import Matrix
@@ -41,7 +44,7 @@ from .diverted_ports import with_diverted
 from .failures import NO_BALANCER, Failure, failures, with_cause
 from .last_hop import last_hops
 from .probes import Probed, probe
-from .reach import named_hosts, reach
+from .reach import reach
 from .verdict import Verdict, accept, list_proof_findings, of_doctor, of_probes
 
 CHOICE = Choice(names=(*OVERLAY_ONLY.names, ISOLATION))
@@ -71,7 +74,7 @@ def check(session: Session) -> Verdict:
         accepted,
         proof if isinstance(proof, Matrix) else None,
         session.clock.monotonic() - started,
-        reach(probed.results, probed.endpoints, named_hosts(facts)),
+        reach(probed.results, probed.endpoints, _list_hosts_in_policies(facts)),
     )
 
 
@@ -132,3 +135,7 @@ def _prove(session: Session, facts: FleetFacts) -> Matrix | Finding:
         return error(
             "proof.unmeasured", f"the proof can't run: {first.message}", fix=first.hint, host=first.host
         )
+
+
+def _list_hosts_in_policies(facts: FleetFacts) -> set[str]:
+    return {name for path in load_data_paths() for name in path.list_hosts_in_policy(facts)}

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from overweave.agent.measurements import DISCARD
-from overweave.agent.memberlist import PORT as GOSSIP_PORT
 from overweave.agent.records import Host, Settings
-from overweave.agent.routed_config import PEER_PORT
 from overweave.core.ip import is_ipv6
 from overweave.overlay.addresses import underlay_addresses
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.tunnel.interface import tunnel_interfaces
 from overweave.remote.facts.fleet import FleetFacts
 
@@ -20,7 +18,7 @@ def settings_of(facts: FleetFacts, *, leaves_tunnel: bool = False) -> dict[str, 
     inside = tunnel_interfaces(fleet, facts.hosts) if in_tunnel else {}
     # Firewalls let the gossip pass between hosts, but a tunnel closes its port outside. Never ssh's port:
     # a firewall that limits its rate would lock the host out.
-    port = DISCARD if in_tunnel else GOSSIP_PORT if backend_of(fleet).overlay_driver else PEER_PORT
+    port = DISCARD if in_tunnel else backend_of(fleet).data_path.probe_port
 
     def host(name: str, address: str) -> Host:
         inner = str(inside[name].ip) if name in inside else address

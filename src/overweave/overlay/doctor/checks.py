@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from overweave.overlay.backend import backend_of
 from overweave.overlay.backend_checks import merged
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.layers import rank
 from overweave.remote.facts.live import Live
 

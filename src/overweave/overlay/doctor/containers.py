@@ -8,7 +8,7 @@ from shlex import quote
 
 from overweave.core.findings import error, warning
 from overweave.core.printable import one_line
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.network import users_containers
 from overweave.overlay.occupied import users_on
 from overweave.remote.facts.attachments import Attachment

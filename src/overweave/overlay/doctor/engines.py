@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from overweave.core.findings import error, note, warning
 from overweave.overlay import dead_engine, restarts
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.boot_unit import UNIT
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine

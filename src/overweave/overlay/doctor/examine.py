@@ -9,10 +9,10 @@ from overweave.core.findings import Severity
 from overweave.core.protocols import Clock
 from overweave.core.waiting import holds_within
 from overweave.overlay.addresses import addresses
-from overweave.overlay.backend import backend_of
 from overweave.overlay.dead_engine import last_words
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import gather_machines
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.layers import NO_RELAYS, Relays, loses_peers
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.connections import relays_of

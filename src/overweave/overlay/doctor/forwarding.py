@@ -22,7 +22,7 @@ from ipaddress import IPv4Address, IPv4Network
 
 from overweave.core.findings import error, note
 from overweave.core.ip import is_ipv6
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.namespaces import FOLDER, Link, Namespace, newest
 from overweave.remote.facts.store.records import Network

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from overweave.core.findings import Severity
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.layers import Layer, layer_of
 from overweave.overlay.preflight import (
     addresses,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from overweave.core.findings import error, warning
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.monitor import peer_addresses, start, wanted_monitor, why_stopped
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.monitor import FILES, KEY, NAME

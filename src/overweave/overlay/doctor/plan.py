@@ -9,7 +9,7 @@ from typing import TypeVar
 from overweave.core.findings import Severity
 from overweave.core.grouping import grouped
 from overweave.overlay.addresses import ENGINE_PORT
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.before import REJOIN
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import (

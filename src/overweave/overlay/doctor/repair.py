@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 
 from overweave.core.errors import Interrupted, OverweaveError, UsageError
 from overweave.core.frozen import frozen
-from overweave.overlay.backend import backend_of
 from overweave.overlay.converge import NotConverged, converge
 from overweave.overlay.gather import await_engines
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.proof.again import SWARM_SETTLE_SECONDS
 from overweave.overlay.session import Session
 from overweave.remote.apply.fleet_context import Done, StepContext

@@ -10,7 +10,7 @@ from ipaddress import ip_address
 from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED
 from overweave.overlay.addresses import Advertise, addresses, underlay_addresses
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.preflight.firewall_tunnel import as_it_will_run
 from overweave.overlay.preflight.needed_ports import needs_by_host, peer_need, vxlan_udp_ports
 from overweave.overlay.tunnel.connections import unnamed_peers

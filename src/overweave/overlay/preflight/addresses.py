@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from ipaddress import IPv4Network
 
@@ -12,8 +12,13 @@ from overweave.core.model import Fleet
 from overweave.overlay.addresses import addresses
 from overweave.overlay.free_subnets import free_overlay_subnet
 from overweave.overlay.gateway_bridge import address_pools, first_subnet_within
+from overweave.overlay.interface.lookup import (
+    find_subnet_manager,
+    load_data_paths,
+)
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.interfaces import Route
 
 NAT = "10.0.2.15"
 """The address that VirtualBox gives to every machine that Vagrant creates."""
@@ -35,7 +40,7 @@ def _free_subnet(facts: FleetFacts) -> str:
 
 def _is_flannels(facts: FleetFacts) -> bool:
     """Its range has routes and other users by design. The backend checks each host's own part."""
-    return facts.fleet.routed.mode == "flannel"
+    return bool(find_subnet_manager(facts.fleet))
 
 
 def advertised(facts: FleetFacts) -> Iterator[Finding]:
@@ -142,12 +147,10 @@ def _overlaps(fleet: Fleet, host: HostFacts) -> Iterator[Finding]:
     # takes all traffic in two halves.
     routed = {route.destination for route in host.interfaces.routes}
     by_policy = (route for route in host.policy_routes if route.destination not in routed)
-    is_own = host.routed.is_of(fleet.network.name) or bool(
-        (own := host.network(fleet.network.name)) and own.routed
-    )
-    for route in (*host.interfaces.routes, *by_policy):
-        if route.routed and is_own:
-            continue
+    routes: Iterable[Route] = (*host.interfaces.routes, *by_policy)
+    for path in load_data_paths():
+        routes = path.exclude_own_routes(host, fleet.network.name, routes)
+    for route in routes:
         if route.destination.prefixlen > 1 and route.destination.overlaps(wanted):
             wide = route.gateway and route.destination.prefixlen < wanted.prefixlen
             # A rule may keep the containers' packets from another table anyway.

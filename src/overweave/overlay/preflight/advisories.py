@@ -12,7 +12,7 @@ from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED, VXLAN_PORT
 from overweave.core.render import script
 from overweave.overlay.addresses import vxlan_port
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.firewall.remedy import OF_FIREWALLD

@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable
 
 from overweave.core.findings import Finding
 from overweave.overlay import dead_engine
-from overweave.overlay.backend import backend_of
 from overweave.overlay.backend_checks import merged
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.layers import rank
 from overweave.remote.facts.fleet import FleetFacts
 

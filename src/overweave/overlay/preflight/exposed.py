@@ -7,7 +7,7 @@ from ipaddress import IPv4Address
 
 from overweave.core.findings import Finding, warning
 from overweave.overlay.addresses import Advertise, addresses
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.parsing import ipv4

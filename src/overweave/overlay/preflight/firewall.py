@@ -13,7 +13,7 @@ from overweave.core.frozen import frozen
 from overweave.core.grouping import grouped
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import Advertise, addresses
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.layers import OF_RULES
 from overweave.overlay.monitor import peer_addresses
 from overweave.remote.facts.between.report import Port
@@ -27,7 +27,7 @@ from overweave.remote.firewall.rules import Address, Packet, RuleAction, Tool
 from .engine import writes_no_rules
 from .firewall_relay import Samples, relays
 from .firewall_tunnel import tunnel_port as tunnel_port
-from .needed_ports import GOSSIP, needs, needs_by_host, peer_need, vxlan_udp_port, vxlan_udp_ports
+from .needed_ports import needs, needs_by_host, peer_need, vxlan_udp_port, vxlan_udp_ports
 
 MANY = 10
 """The most findings about rules for one host, which may drop everything in a thousand ways."""
@@ -206,11 +206,7 @@ def _matters(facts: FleetFacts, packets: Iterable[Packet], frames: Port) -> str:
     ports = {_port_of(p) for p in packets}
     if frames in ports:
         return "names would resolve and nothing would answer (moby/moby#29979, moby/moby#33416)"
-    if not backend_of(facts.fleet).overlay_driver:
-        return next((need.matters for need in needs(facts) if need.port in ports), "")
-    if not ports.isdisjoint(need.port for need in GOSSIP):
-        return "engines would not know of each other's containers (moby/swarmkit#1434)"
-    return "engines would not register in the store (moby/swarmkit#1434)"
+    return backend_of(facts.fleet).data_path.explain_blocked_ports(ports, needs(facts))
 
 
 def flavours(facts: FleetFacts) -> Iterator[Finding]:

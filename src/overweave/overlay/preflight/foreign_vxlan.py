@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import VNIS_OPTION
 from overweave.overlay.addresses import vxlan_port
-from overweave.overlay.backend import backend_of
 from overweave.overlay.backend_checks import Vnis
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.vxlan_devices import VxlanDevice
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from overweave.core.findings import Finding, warning
 from overweave.core.grouping import grouped
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.fleet import FleetFacts
 
 

@@ -6,45 +6,17 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from overweave.core.findings import Finding, error, warning
-from overweave.core.frozen import frozen
 from overweave.overlay.addresses import vxlan_port
-from overweave.overlay.backend import backend_of
+from overweave.overlay.driver.data_path import ENGINE as ENGINE
+from overweave.overlay.driver.data_path import GOSSIP as GOSSIP
+from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.interface.ports import Need as Need
 from overweave.overlay.monitor import metrics_addresses, peer_addresses, wanted_monitor
 from overweave.remote.facts.between.paths import Listen
 from overweave.remote.facts.between.report import Port, Taken
 from overweave.remote.facts.fleet import FleetFacts
 
-ENGINE = frozenset({"dockerd", "dockerd-current", "docker"})
 PYTHON = frozenset({"python3", *(f"python3.{minor}" for minor in range(8, 15))})
-GOSSIP_ISSUES = "moby#33416, moby#29979, swarmkit#1434"
-
-
-@frozen
-class Need:
-    """A port that all other hosts have to reach: on every host if ``everywhere``, else on those with the
-    store or a manager. ``matters`` says what breaks without it; if it is not ``vital``, nothing does yet.
-
-    ``local``: the program also listens on loopback. ``reached``: False if only the host itself uses the port.
-    """
-
-    port: Port
-    owners: frozenset[str]
-    matters: str
-    everywhere: bool = False
-    vital: bool = True
-    local: bool = False
-    reached: bool = True
-
-
-GOSSIP = tuple(
-    Need(
-        Port(protocol, 7946),
-        ENGINE,
-        f"engines that don't gossip form islands, whose containers don't reach each other ({GOSSIP_ISSUES})",
-        everywhere=True,
-    )
-    for protocol in ("tcp", "udp")
-)
 
 
 def vxlan_udp_port(facts: FleetFacts) -> Port:
@@ -60,7 +32,7 @@ def vxlan_udp_ports(facts: FleetFacts) -> tuple[Port, ...]:
 def needs(facts: FleetFacts) -> tuple[Need, ...]:
     """All ports that this overlay needs, except for the one of VXLAN."""
     backend = backend_of(facts.fleet)
-    return (*(GOSSIP if backend.overlay_driver else ()), *backend.checks.ports(facts))
+    return (*backend.data_path.ports, *backend.checks.ports(facts))
 
 
 def peer_need(facts: FleetFacts) -> Need | None:

@@ -6,31 +6,15 @@ from collections.abc import Iterator, Sequence
 
 from overweave.core.findings import Finding, error
 from overweave.overlay.addresses import addresses
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.network import network_differences
 from overweave.overlay.occupied import refusals
 from overweave.remote.facts.fleet import FleetFacts
 
 
 def routed(facts: FleetFacts) -> Iterator[Finding]:
-    """What only a routed network has."""
-    fleet = facts.fleet
-    if not backend_of(fleet).overlay_driver:
-        return
-    fix = "deploy a network with `--backend routed`, which has that"
-    if fleet.network.ipv6:
-        yield error("network.ipv6", "Docker's overlay driver carries no IPv6 (moby#24379)", fix=fix)
-    if fleet.routed.mode == "direct":
-        yield error("network.mode", "Docker's overlay driver has no direct routes", fix=fix)
-    if fleet.routed.mode == "flannel":
-        yield error("network.mode", "Docker's overlay driver does not run on flannel", fix=fix)
-    if fleet.bgp and fleet.bgp.routers:
-        yield error("bgp.backend", "an overlay has no slices that BGP could announce", fix=fix)
-    if fleet.policy:
-        matters = "published ports bypass its filters, and new containers would be open at first"
-        yield error(
-            "policy.backend", "Docker's overlay driver can't enforce a policy", matters=matters, fix=fix
-        )
+    """Report wanted features that the backend's data path lacks."""
+    yield from backend_of(facts.fleet).data_path.check_wanted_features(facts.fleet)
 
 
 def attributes(facts: FleetFacts) -> Iterator[Finding]:

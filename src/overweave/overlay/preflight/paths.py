@@ -9,6 +9,7 @@ from functools import cache
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.model import Fleet
 from overweave.overlay.addresses import INFERRED, addresses
+from overweave.overlay.driver.data_path import ENGINE, GOSSIP, GOSSIP_ISSUES
 from overweave.overlay.flows import in_vpn
 from overweave.remote.agent import NO_PYTHON
 from overweave.remote.facts.between.paths import PairFacts, Path
@@ -19,7 +20,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from . import foreign_vxlan
 from .directions import Direction, Group, arrows, groups, some_names
 from .firewall import explained
-from .needed_ports import ENGINE, GOSSIP, GOSSIP_ISSUES, needs, peer_need, vxlan_udp_port, vxlan_udp_ports
+from .needed_ports import needs, peer_need, vxlan_udp_port, vxlan_udp_ports
 
 
 def measured(facts: FleetFacts) -> Iterator[Finding]:

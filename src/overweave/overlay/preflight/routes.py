@@ -10,8 +10,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from overweave.core.findings import Finding, error, warning
-from overweave.overlay.backend import backend_of
 from overweave.overlay.flows import owners
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.routing import MAIN, NO_ROUTE, Detour, Routing, Traffic
 from overweave.remote.facts.tunnel import INTERFACE
@@ -82,8 +82,7 @@ def _peer(
         return error("route.peer", seen, matters=cut_off, fix=_remedy(routing, detour), host=host)
     wrong_source = taken.source not in ("", flow.source)
     if taken.interface == flow.interface:
-        # Only Docker's overlay driver leaves the source of its frames to the route.
-        if (translated or not backend_of(facts.fleet).overlay_driver) and not is_red:
+        if (translated or not backend_of(facts.fleet).data_path.takes_source_from_route) and not is_red:
             return None
         return error(
             "addresses.source",

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from overweave.core.findings import Finding, note, warning
 from overweave.core.model import Fleet
 from overweave.core.printable import one_line
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

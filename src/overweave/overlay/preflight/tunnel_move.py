@@ -8,7 +8,7 @@ from overweave.core.engine_versions import version
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.model import WIREGUARD_OVERHEAD
 from overweave.overlay.addresses import underlay_addresses
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.tunnel.move import is_outside
 from overweave.overlay.tunnel.mtu import WIREGUARD_OVERHEAD_IPV4, largest_inner_packet
 from overweave.remote.facts.fleet import FleetFacts

@@ -96,7 +96,7 @@ def prove(
         )
         answers = run_checks(endpoints, avoid=avoid)
         wanted, verdicts = chosen, answers.verdicts
-        if place.routed and place.routed.subnet6 and chosen:
+        if place.transport.has_ipv6 and chosen:
             progress("", "proof: the same over IPv6")
             of_ipv6 = {host: replace(at, address=at.address6) for host, at in endpoints.items()}
             verdicts = _both_families(verdicts, run_checks(of_ipv6, avoid={}).verdicts)

@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import field
 from ipaddress import IPv4Interface
 
-from overweave.agent.routed_config import VXLAN, Config
 from overweave.core.declared_networks import LABEL
 from overweave.core.errors import FleetError, Refused, UsageError, refuse
 from overweave.core.frozen import frozen
@@ -15,9 +14,13 @@ from overweave.core.model import ENCRYPTED
 from overweave.core.printable import one_line
 from overweave.overlay import anchor
 from overweave.overlay.addresses import addresses, known_addresses, vxlan_port
-from overweave.overlay.backend import backend_of
 from overweave.overlay.dead_engine import last_words
 from overweave.overlay.images import probe_image
+from overweave.overlay.interface.data_path import Transport
+from overweave.overlay.interface.lookup import (
+    backend_of,
+    find_data_path,
+)
 from overweave.overlay.network import container_mtu, underlay_mtu
 from overweave.overlay.session import Session
 from overweave.remote.facts.engine import NetworkFact
@@ -42,7 +45,7 @@ class Place:
     containers, by host; ``images`` are for probes where there are none, and ``busybox`` is for pairs without
     Python. ``avoid`` are addresses that must not answer from the network, by name. ``encryption``: None if
     the network is not said to be encrypted, or if nobody wants to know. ``closed``: see
-    `Backend.drained`. ``routed`` has the settings of a routed network. ``listed``: `apply-networks` has
+    `Backend.drained`. ``transport`` says how its packets travel. ``listed``: `apply-networks` has
     created it."""
 
     network: str
@@ -56,7 +59,7 @@ class Place:
     underlay_mtu: int = 0
     encryption: Encryption | None = None
     closed: Mapping[str, str] = field(default_factory=dict)
-    routed: Config | None = None
+    transport: Transport = field(default_factory=Transport)
     listed: bool = False
 
     @property
@@ -66,7 +69,7 @@ class Place:
 
     @property
     def has_vxlan(self) -> bool:
-        return self.routed is None or self.routed.mode == VXLAN
+        return self.transport.has_vxlan
 
 
 def refuse_one(session: Session, names: Sequence[str] | None = None, of: str = "") -> None:
@@ -120,8 +123,7 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
     closed = backend.drained(facts)
     starting = [name for name in fleet.names if name not in closed and (choice.fresh or name not in anchors)]
     refuse(backend.refuse_containers(facts, starting))
-    configs = (facts.hosts[name].routed.config for name in fleet.names)
-    routed = next(filter(None, configs), None) if network_fact.routed else None
+    transport = find_data_path(network_fact).find_transport(facts.hosts[name] for name in fleet.names)
     return Place(
         network=fleet.network.name,
         network_id=network_fact.id,
@@ -134,15 +136,15 @@ def find_place(session: Session, facts: FleetFacts, choice: Choice) -> Place:
         anchors=anchors,
         listed=LABEL in network_fact.labels,
         avoid=_other_addresses(session, facts, network_fact) if choice.isolation else {},
-        encryption=_encryption(facts, network_fact, routed) if choice.clear else None,
-        routed=routed,
+        encryption=_encryption(facts, network_fact, transport) if choice.clear else None,
+        transport=transport,
     )
 
 
-def _encryption(facts: FleetFacts, network: NetworkFact, routed: Config | None) -> Encryption | None:
+def _encryption(facts: FleetFacts, network: NetworkFact, transport: Transport) -> Encryption | None:
     if tunnel := facts.fleet.tunnel:
         outside = {name: _outside_tunnel(facts.hosts[name]) for name in facts.fleet.names}
-        return Encryption(outside, vxlan_port(facts), tunnel.port, INTERFACE, routed.ranges if routed else ())
+        return Encryption(outside, vxlan_port(facts), tunnel.port, INTERFACE, transport.ranges)
     if ENCRYPTED not in network.options:
         return None
     advertise, _ = addresses(facts)

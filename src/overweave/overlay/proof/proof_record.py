@@ -9,7 +9,7 @@ import json
 from overweave.core.command import change_script, query_script
 from overweave.core.errors import StoreError
 from overweave.core.parallel import each
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.session import Session
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.fleet import FleetFacts

@@ -44,7 +44,7 @@ def prove(
         unseen=unseen(now.views),
         largest=largest,
         vxlan=vxlan_port(facts),
-        routed=place.routed is not None,
+        shared_signs=place.transport.signs,
         foreign=place.foreign,
         tunnel=now.fleet.tunnel.port if red and now.fleet.tunnel and not unrouted(now) else 0,
     )

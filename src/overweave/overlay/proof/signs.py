@@ -54,7 +54,8 @@ class Context:
     vxlan: int = VXLAN_PORT
     foreign: bool = False
     tunnel: int = 0
-    routed: bool = False
+    shared_signs: frozenset[str] = frozenset()
+    """The signs that the data path gives to every pair."""
 
 
 def of_pair(pair: Pair, matrix: Matrix, context: Context) -> frozenset[str]:
@@ -77,8 +78,7 @@ def of_pair(pair: Pair, matrix: Matrix, context: Context) -> frozenset[str]:
         signs.add(NO_NEIGHBOUR)
     if {a, b} & context.down:
         signs.add(DEVICE_DOWN)
-    if context.routed:
-        signs.add(ROUTED)
+    signs |= context.shared_signs
     if context.tunnel:
         signs.add(IN_TUNNEL)
     for check, verdict in pair.underlay.items():

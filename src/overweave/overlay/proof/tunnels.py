@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import cached_property
 
-from overweave.agent.routed_config import DEVICE
 from overweave.core.frozen import frozen
 from overweave.core.parallel import Cancel, each
 from overweave.core.protocols import Reader
@@ -20,15 +19,16 @@ NOWHERE = Namespace("", 0, (), (), (), ())
 
 
 def gather_namespaces(readers: Mapping[str, Reader], place: Place, cancel: Cancel) -> dict[str, Namespace]:
-    """The network's namespace on each host; an empty one where it has none. Of a routed network, its part
-    of the host's own."""
-    asked = namespaces.ask("" if place.routed else namespaces.pattern(place.network_id))
+    """The network's namespace on each host; an empty one where it has none. If its device is in the
+    host's own namespace, that part of it."""
+    device = place.transport.host_device
+    asked = namespaces.ask("" if device else namespaces.pattern(place.network_id))
 
     def of_host(name: str) -> Namespace:
         (result,) = readers[name].ask(asked.query)
         found = namespaces.parse_namespaces(result, asked.mark)
-        if place.routed:
-            return found.get(namespaces.HOST, NOWHERE).only(DEVICE)
+        if device:
+            return found.get(namespaces.HOST, NOWHERE).only(device)
         return namespaces.newest(found, place.network_id) or NOWHERE
 
     if not place.has_vxlan:

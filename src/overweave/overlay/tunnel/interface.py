@@ -8,6 +8,9 @@ from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 
 from overweave.core.model import WIREGUARD_OVERHEAD, Fleet, Tunnel
 from overweave.overlay.free_subnets import free_tunnel_subnet
+from overweave.overlay.interface.lookup import (
+    load_data_paths,
+)
 from overweave.remote.facts.docker_unit import Unit
 from overweave.remote.facts.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -43,7 +46,7 @@ def _keeping(hosts: Mapping[str, HostFacts], inside: IPv4Network | None) -> set[
     then all can leave the tunnel again without a restart. ``inside``: the range of the existing tunnel."""
     keeping, new = set(), []
     for name, host in hosts.items():
-        if host.routed.has_vxlan and not is_in_overlay(host):
+        if any(path.keeps_address_in_tunnel(host) for path in load_data_paths()) and not is_in_overlay(host):
             keeping.add(name)
         elif settings := host.tunnel.settings:
             if settings.keeps:

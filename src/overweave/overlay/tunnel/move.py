@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.overlay.addresses import addresses
-from overweave.overlay.backend import backend_of
+from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import ClosePorts, Plan, ProvePairs, RouteOverlay, Stage, make_plan
 

@@ -11,6 +11,9 @@ from overweave.core.errors import Refused, refuse
 from overweave.core.frozen import frozen
 from overweave.core.render import render, script
 from overweave.overlay.addresses import Advertise, addresses
+from overweave.overlay.interface.lookup import (
+    serves_other_network,
+)
 from overweave.overlay.phases import make_plan_of
 from overweave.overlay.preflight.needed_ports import needs, vxlan_udp_port
 from overweave.remote.facts.fleet import FleetFacts
@@ -184,7 +187,7 @@ def remove_unused(facts: FleetFacts, teardown: Plan) -> Plan:
     """The plan that removes the tunnel from all hosts after a teardown; empty if an engine stays in a swarm
     or a cluster store that knows it by its address in there."""
     tunnel, network = facts.fleet.tunnel, facts.fleet.network.name
-    if any(host.routed.there and not host.routed.is_of(network) for host in facts.hosts.values()):
+    if any(serves_other_network(host, network) for host in facts.hosts.values()):
         return Plan()
     if tunnel and tunnel.keeping.issuperset(facts.fleet.names) and not unnamed_peers(facts):
         return remove(facts, facts.fleet.names)

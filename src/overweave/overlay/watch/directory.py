@@ -8,8 +8,8 @@ import time
 from overweave.agent.records import Settings
 from overweave.core.errors import OverweaveError
 from overweave.core.model import Fleet
-from overweave.overlay.backend import with_backend
 from overweave.overlay.check.settings import settings_of
+from overweave.overlay.interface.lookup import with_backend
 from overweave.overlay.tunnel.interface import resolve_tunnel
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

@@ -11,6 +11,7 @@ from tests.unit.networks.trace.test_build import DEAD, OK, traced
 
 from overweave.agent.policy import terms_of
 from overweave.agent.routed_config import Config, Member
+from overweave.backends.routed.trace import RoutedCarrier
 from overweave.cli.report import trace_data
 from overweave.cli.report.trace_text import verdict
 from overweave.inventory.load import parse_fleet
@@ -28,7 +29,7 @@ TO_DB = "{to: {label: role=db}, allow: [{from: {name: web}, ports: [tcp/5432]}]}
 def judged(trace, rules=TO_DB, port=0, **probe):
     policy = parse_fleet(f"hosts: [a]\npolicy: [{rules}]\n").policy
     ends = [
-        end(n, side(n, routed=CONFIG, policy=policy), terms=terms_of(name, {"role": name}))
+        end(n, side(n, carrier=RoutedCarrier(CONFIG, policy)), terms=terms_of(name, {"role": name}))
         for n, name in ((1, "web"), (2, "db"))
     ]
     trace = with_pings(trace, *ends)

@@ -1,21 +1,95 @@
-"""The path between two slices of a routed network."""
+"""Traces the path between two slices of a routed network, and judges packets by its policy."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import pairwise
 
+from overweave.agent import policy
+from overweave.agent.policy import EGRESS, INGRESS, LAST_PORT, PROTOCOLS, Policy, Ports, Rule, describe
 from overweave.agent.routed_config import DEVICE, FLANNEL, VXLAN, Config
+from overweave.core.command import Result
+from overweave.core.frozen import frozen
+from overweave.core.printable import one_line
+from overweave.networks.trace import between_hosts
+from overweave.networks.trace.ends import End, Switch, down, link_hop, own_space
+from overweave.networks.trace.model import Forbidden, Hop, Kind, Network, Problem, Selecting
+from overweave.networks.trace.tracer import Carrier, Tracer
 from overweave.overlay.session import Session
 from overweave.remote.facts.containers import ContainerFact
-from overweave.remote.facts.routed import SETTINGS, config_of
-
-from . import between_hosts
-from .ends import End, Switch, down, link_hop, own_space
-from .model import Hop, Kind, Network, Problem
+from overweave.remote.facts.routed import RULES, SETTINGS, config_of, policy_of
 
 DRIVER = "routed"
 REPAIR = "`fab repair` restores it"
+
+
+@frozen
+class RoutedCarrier(Carrier):
+    """Holds the settings and the policy that one host has."""
+
+    config: Config
+    rules: tuple[Rule, ...] = ()
+
+    driver = DRIVER
+
+    @property
+    def vtep(self) -> str:
+        return self.config.own.address
+
+    @property
+    def port(self) -> int:
+        return self.config.port
+
+    def list_route_targets(self, peers: Sequence[ContainerFact], network_id: str) -> list[str]:
+        return [endpoint.address for peer in peers if (endpoint := peer.endpoint(network_id))]
+
+    def list_hops(self, source: End, target: End, network: Network, known: Mapping[str, str]) -> list[Hop]:
+        return hops(source, target, network, known)
+
+    def find_denial(self, client: End, server: End, packet: Ports, *, dropped: bool) -> Forbidden | None:
+        if not self.rules:
+            return None
+        ends = tuple(policy.End(end.endpoint.address, end.container.terms) for end in (client, server))
+        enforced = Policy(self.rules, self.config)
+        if denial := enforced.denial(ends[0], ends[1], packet.protocol, packet.first):
+            selectors = ((n, describe(self.rules[n - 1].selector)) for n in denial.numbers)
+            return Forbidden(
+                client.label,
+                server.label,
+                str(packet),
+                "ingress" if denial.direction == INGRESS else "egress",
+                tuple(Selecting(number, one_line(words, 100)) for number, words in selectors),
+                tuple(map(str, _allowed(enforced, *ends))),
+                dropped,
+            )
+        return None
+
+
+class RoutedTracer(Tracer):
+    """Recognizes a routed network by the files of its agent."""
+
+    queries = (SETTINGS, RULES)
+
+    def parse_carrier(self, results: Sequence[Result], network: str) -> Carrier | None:
+        settings, rules = results
+        config = config_of(settings.stdout)
+        return (
+            RoutedCarrier(config, policy_of(rules.stdout)) if config and config.network == network else None
+        )
+
+    def align_network_ids(
+        self, session: Session, first: ContainerFact, second: ContainerFact
+    ) -> ContainerFact:
+        return as_one_network(session, first, second)
+
+
+TRACER = RoutedTracer()
+
+
+def _get_config(end: End) -> Config:
+    assert isinstance(end.side.carrier, RoutedCarrier)
+    return end.side.carrier.config
 
 
 def as_one_network(session: Session, first: ContainerFact, second: ContainerFact) -> ContainerFact:
@@ -33,9 +107,7 @@ def as_one_network(session: Session, first: ContainerFact, second: ContainerFact
 
 def hops(source: End, target: End, network: Network, known: Mapping[str, str]) -> list[Hop]:
     """From the bridge of one host to that of the other."""
-    near, far = source.side.routed, target.side.routed
-    assert near
-    assert far
+    near, far = _get_config(source), _get_config(target)
     if near.mode == FLANNEL:
         return _over_flannel(source, target)
     route = _route(source, target, near)
@@ -66,8 +138,7 @@ def hops(source: End, target: End, network: Network, known: Mapping[str, str]) -
 
 def _over_flannel(source: End, target: End) -> list[Hop]:
     """Its backend decides which interface that is, and how packets go from there."""
-    assert source.side.routed
-    config, what = source.side.routed, "flannel carries the packet between the hosts"
+    config, what = _get_config(source), "flannel carries the packet between the hosts"
     near, far = source.side.routes[target.endpoint.address], target.side.routes[source.endpoint.address]
     found = [_route(source, target, config._replace(interface=near.device or "flannel"))]
     for end, route in ((source, near), (target, far)):
@@ -98,3 +169,17 @@ def _interface(end: End, config: Config) -> Hop:
             kind, space, "(none)", what, (), (Problem(f"there is no interface {config.device}", REPAIR),)
         )
     return link_hop(kind, space, link, what, [f"MTU {link.mtu}"], list(down(link, space)))
+
+
+def _allowed(its: Policy, client: policy.End, server: policy.End) -> Iterator[Ports]:
+    """The verdict can only change where the ports of some entry begin or end."""
+    allows = [*(its.allowing(EGRESS, client.terms) or ()), *(its.allowing(INGRESS, server.terms) or ())]
+    for protocol in PROTOCOLS:
+        named = (span for allow in allows for span in allow.ports if span.protocol == protocol)
+        edges = sorted({0, LAST_PORT + 1, *(edge for span in named for edge in (span.first, span.last + 1))})
+        spans: list[Ports] = []
+        for first, end in pairwise(edges):
+            if not its.denial(client, server, protocol, first):
+                joins = spans and spans[-1].last + 1 == first
+                spans.append(Ports(protocol, spans.pop().first if joins else first, end - 1))
+        yield from spans

@@ -1,0 +1,112 @@
+"""The data path of a routed network. Pure.
+
+Runs with any backend load this module, because a routed network may be on the same hosts. So it imports
+nothing else of this folder.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+
+from overweave.agent.policy import HOSTS, Policy
+from overweave.agent.routed_config import DEVICE, FLANNEL, PEER_PORT, VXLAN
+from overweave.core.model import (
+    MTU_OPTION,
+    OVERHEAD_LABEL,
+    ROUTED,
+    Fleet,
+)
+from overweave.overlay.interface.data_path import DataPath, Transport
+from overweave.overlay.interface.ports import Need
+from overweave.remote.facts.between.report import Port
+from overweave.remote.facts.engine import NetworkFact
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.interfaces import Route
+from overweave.remote.facts.parsing import number
+from overweave.remote.steps import Plan
+
+
+def named_hosts(facts: FleetFacts) -> set[str]:
+    """Those that a rule tells from the others."""
+    agents = {name: facts.hosts[name].routed for name in facts.fleet.names}
+    rules = next((agent.policy for agent in agents.values() if agent.policy), ())
+    named = {name for rule in rules for allow in rule.allow if allow.kind == HOSTS for name in allow.values}
+    return {name for name, agent in agents.items() if agent.config and agent.config.own.name in named}
+
+
+class RoutedDataPath(DataPath):
+    """Routes packets between the hosts' bridges. An agent on each host keeps the routes and the policy."""
+
+    kind = ROUTED
+    tracer = "overweave.backends.routed.trace:TRACER"
+    probe_port = PEER_PORT
+    no_overlay_hint = "the routed backend has only its own network: remove this one from `networks:`"
+
+    list_hosts_in_policy = staticmethod(named_hosts)
+
+    def explain_blocked_ports(self, blocked: Collection[Port], needs: Sequence[Need]) -> str:
+        return next((need.matters for need in needs if need.port in blocked), "")
+
+    def owns_network(self, network: NetworkFact) -> bool:
+        return bool(network.routed)
+
+    def identify_network(self, network: NetworkFact) -> str:
+        """Return the network's range, because each slice has its own id."""
+        return network.routed
+
+    def describe_network(self, network: NetworkFact) -> str:
+        return f"{network.name} {network.routed} (routed)"
+
+    def compute_container_mtu(self, network: NetworkFact) -> int:
+        return int(network.options.get(MTU_OPTION, 1500))
+
+    def compute_underlay_mtu(self, network: NetworkFact) -> int:
+        return self.compute_container_mtu(network) + (number(network.labels.get(OVERHEAD_LABEL, "")) or 0)
+
+    def find_transport(self, hosts: Iterable[HostFacts]) -> Transport:
+        from overweave.overlay.proof import signs
+
+        config = next(filter(None, (host.routed.config for host in hosts)), None)
+        if config is None:
+            return Transport()
+        return Transport(
+            has_vxlan=config.mode == VXLAN,
+            host_device=DEVICE,
+            has_ipv6=bool(config.subnet6),
+            ranges=config.ranges,
+            signs=frozenset({signs.ROUTED}),
+        )
+
+    def carries_network(self, host: HostFacts, network: str) -> bool:
+        return host.routed.is_of(network)
+
+    def is_installed(self, host: HostFacts) -> bool:
+        return host.routed.there
+
+    def list_uninstalled_hosts(self, removal: Plan) -> set[str]:
+        from overweave.remote.steps.routed import RemoveRouted
+
+        return {step.host for step in removal.steps if isinstance(step, RemoveRouted)}
+
+    def keeps_address_in_tunnel(self, host: HostFacts) -> bool:
+        return host.routed.has_vxlan
+
+    def exclude_own_routes(self, host: HostFacts, network: str, routes: Iterable[Route]) -> Iterable[Route]:
+        if host.routed.is_of(network) or ((bridge := host.network(network)) and bridge.routed):
+            return [route for route in routes if not route.routed]
+        return routes
+
+    def find_subnet_manager(self, fleet: Fleet) -> str:
+        return FLANNEL if fleet.routed.mode == FLANNEL else ""
+
+    def enforces_policy(self, host: HostFacts) -> bool:
+        return bool(host.routed.policy)
+
+    def find_policy(self, hosts: Iterable[HostFacts], network: str) -> Policy | None:
+        agents = (host.routed for host in hosts if host.routed.is_of(network))
+        best = max(agents, key=lambda agent: (bool(agent.config), bool(agent.policy)), default=None)
+        return Policy(best.policy, best.config) if best and best.config else None
+
+
+DATA_PATH = RoutedDataPath()

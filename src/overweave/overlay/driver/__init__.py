@@ -1,0 +1,1 @@
+"""What all backends on Docker's overlay driver share."""

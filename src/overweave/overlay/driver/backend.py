@@ -1,0 +1,29 @@
+"""The base class for backends on Docker's overlay driver."""
+
+from __future__ import annotations
+
+from overweave.core.model import VXLAN_PORT
+from overweave.overlay.base_backend import BaseBackend
+from overweave.overlay.interface.data_path import DataPath
+from overweave.overlay.network import overlay_differences
+from overweave.overlay.proof.again import SETTLE_SECONDS
+from overweave.remote.facts.engine import NetworkFact
+from overweave.remote.facts.fleet import FleetFacts
+
+from .data_path import OVERLAY_DRIVER
+
+
+class OverlayDriverBackend(BaseBackend):
+    """Leaves the packets to Docker's overlay driver. A subclass adds the control plane."""
+
+    convergence_seconds = SETTLE_SECONDS
+
+    @property
+    def data_path(self) -> DataPath:
+        return OVERLAY_DRIVER
+
+    def network_differences(self, facts: FleetFacts, existing: NetworkFact) -> list[str]:
+        return overlay_differences(facts, existing)
+
+    def vxlan_port(self, facts: FleetFacts) -> int:
+        return VXLAN_PORT

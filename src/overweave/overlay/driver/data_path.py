@@ -1,0 +1,91 @@
+"""The data path of Docker's overlay driver. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+
+from overweave.core.findings import Finding, error
+from overweave.core.model import (
+    ENCRYPTED,
+    ESP_EXPANSION,
+    ESP_UNIT,
+    MTU_OPTION,
+    VXLAN_OVERHEAD,
+    Fleet,
+)
+from overweave.overlay.interface.data_path import DataPath, Transport
+from overweave.overlay.interface.ports import Need
+from overweave.remote.facts.between.report import Port
+from overweave.remote.facts.engine import NetworkFact
+from overweave.remote.facts.host import HostFacts
+
+ENGINE = frozenset({"dockerd", "dockerd-current", "docker"})
+GOSSIP_ISSUES = "moby#33416, moby#29979, swarmkit#1434"
+GOSSIP_PORT = 7946
+GOSSIP = tuple(
+    Need(
+        Port(protocol, GOSSIP_PORT),
+        ENGINE,
+        f"engines that don't gossip form islands, whose containers don't reach each other ({GOSSIP_ISSUES})",
+        everywhere=True,
+    )
+    for protocol in ("tcp", "udp")
+)
+
+
+class OverlayDriverDataPath(DataPath):
+    """Sends VXLAN from a namespace for each network. The engines learn of containers by gossip."""
+
+    kind = "an overlay"
+    ports = GOSSIP
+    probe_port = GOSSIP_PORT
+    needs_gateway_bridge = takes_source_from_route = True
+    no_overlay_hint = "`fab deploy-overlay` gives them a cluster store or a swarm first"
+
+    def check_wanted_features(self, fleet: Fleet) -> Iterator[Finding]:
+        fix = "deploy a network with `--backend routed`, which has that"
+        if fleet.network.ipv6:
+            yield error("network.ipv6", "Docker's overlay driver carries no IPv6 (moby#24379)", fix=fix)
+        if fleet.routed.mode == "direct":
+            yield error("network.mode", "Docker's overlay driver has no direct routes", fix=fix)
+        if fleet.routed.mode == "flannel":
+            yield error("network.mode", "Docker's overlay driver does not run on flannel", fix=fix)
+        if fleet.bgp and fleet.bgp.routers:
+            yield error("bgp.backend", "an overlay has no slices that BGP could announce", fix=fix)
+        if fleet.policy:
+            matters = "published ports bypass its filters, and new containers would be open at first"
+            yield error(
+                "policy.backend", "Docker's overlay driver can't enforce a policy", matters=matters, fix=fix
+            )
+
+    def explain_blocked_ports(self, blocked: Collection[Port], needs: Sequence[Need]) -> str:
+        if any(need.port in blocked for need in GOSSIP):
+            return "engines would not know of each other's containers (moby/swarmkit#1434)"
+        return "engines would not register in the store (moby/swarmkit#1434)"
+
+    def owns_network(self, network: NetworkFact) -> bool:
+        return network.driver == "overlay"
+
+    def identify_network(self, network: NetworkFact) -> str:
+        return network.id
+
+    def describe_network(self, network: NetworkFact) -> str:
+        return f"{network.name} {', '.join(network.subnets)} ({network.scope}, id {network.id[:12]})"
+
+    def compute_container_mtu(self, network: NetworkFact) -> int:
+        size = self.compute_underlay_mtu(network) - VXLAN_OVERHEAD
+        if ENCRYPTED not in network.options:
+            return size
+        return (size - ESP_EXPANSION) // ESP_UNIT * ESP_UNIT
+
+    def compute_underlay_mtu(self, network: NetworkFact) -> int:
+        return int(network.options.get(MTU_OPTION, 1500))
+
+    def find_transport(self, hosts: Iterable[HostFacts]) -> Transport:
+        return Transport()
+
+    def carries_network(self, host: HostFacts, network: str) -> bool:
+        return (found := host.network(network)) is not None and self.owns_network(found)
+
+
+OVERLAY_DRIVER = OverlayDriverDataPath()

@@ -1,0 +1,130 @@
+"""The interface of a data path, which carries packets between the containers of different hosts. Pure.
+
+Networks of different data paths can run on the same hosts, so each group of methods says whom to ask.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterable, Sequence
+
+from overweave.agent.policy import Policy
+from overweave.core.findings import Finding
+from overweave.core.frozen import frozen
+from overweave.core.model import Fleet
+from overweave.remote.facts.between.report import Port
+from overweave.remote.facts.engine import NetworkFact
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.interfaces import Route
+from overweave.remote.steps import Plan
+
+from .ports import Need
+
+
+@frozen
+class Transport:
+    """Tells the proof how the packets of one network travel."""
+
+    has_vxlan: bool = True
+    host_device: str = ""
+    """The vxlan device in the host's own namespace; "" if the network has a namespace for its devices."""
+    has_ipv6: bool = False
+    ranges: tuple[str, ...] = ()
+    """The containers' address ranges, if their packets could leave a host without encapsulation."""
+    signs: frozenset[str] = frozenset()
+    """Signs that the rules of diagnosis see for every pair of hosts."""
+
+
+class DataPath(ABC):
+    """Answers the questions of shared code whose answers depend on how packets travel."""
+
+    kind: str
+    """Tells data paths apart, and continues "the network is …" in messages."""
+    tracer = ""
+    """The place of its `Tracer`, as ``module:name``; "" if `trace` follows its networks without one."""
+
+    # The wanted network: ask `backend_of(fleet).data_path`.
+
+    ports: tuple[Need, ...] = ()
+    """The ports that it needs under any backend, besides that of VXLAN."""
+    probe_port: int
+    """A port that firewalls leave open between the hosts, at which `check` probes the underlay."""
+    needs_gateway_bridge = False
+    """Containers reach the outside through docker_gwbridge."""
+    takes_source_from_route = False
+    """The route to a peer chooses the source address of its frames."""
+    no_overlay_hint: str
+    """What to do if no engine can create an overlay that the inventory lists."""
+
+    def check_wanted_features(self, fleet: Fleet) -> Iterable[Finding]:
+        """Report each feature that the fleet wants and this data path lacks."""
+        return ()
+
+    @abstractmethod
+    def explain_blocked_ports(self, blocked: Collection[Port], needs: Sequence[Need]) -> str:
+        """Say what breaks if a firewall blocks these ports, none of which is that of VXLAN."""
+
+    # An existing network: ask `find_data_path(network)`.
+
+    @abstractmethod
+    def owns_network(self, network: NetworkFact) -> bool:
+        """Tell whether a network that an engine lists uses this data path."""
+
+    @abstractmethod
+    def identify_network(self, network: NetworkFact) -> str:
+        """Return an identifier that the network has on all of its hosts."""
+
+    @abstractmethod
+    def describe_network(self, network: NetworkFact) -> str:
+        """Return the network's line in `status`."""
+
+    @abstractmethod
+    def compute_container_mtu(self, network: NetworkFact) -> int:
+        """Return how many bytes a container can send in one packet."""
+
+    @abstractmethod
+    def compute_underlay_mtu(self, network: NetworkFact) -> int:
+        """Return the MTU that the network needs between hosts over IPv4."""
+
+    @abstractmethod
+    def find_transport(self, hosts: Iterable[HostFacts]) -> Transport:
+        """Return how the network's packets travel between these hosts."""
+
+    # Whatever else is on the hosts: ask each of `load_data_paths()`.
+
+    @abstractmethod
+    def carries_network(self, host: HostFacts, network: str) -> bool:
+        """Tell whether it carries the network of this name on a host."""
+
+    def is_installed(self, host: HostFacts) -> bool:
+        """Tell whether it has programs of its own on a host, which need Python, the images and the tunnel."""
+        return False
+
+    def list_uninstalled_hosts(self, removal: Plan) -> set[str]:
+        """Return the hosts from which a plan removes those programs."""
+        return set()
+
+    def keeps_address_in_tunnel(self, host: HostFacts) -> bool:
+        """Tell whether those programs go on using the host's own address when it has a tunnel."""
+        return False
+
+    def exclude_own_routes(self, host: HostFacts, network: str, routes: Iterable[Route]) -> Iterable[Route]:
+        """Return a host's routes without those that it has added for this network."""
+        return routes
+
+    def find_subnet_manager(self, fleet: Fleet) -> str:
+        """Return the name of another program that manages the wanted subnet and its MTU, or ""."""
+        return ""
+
+    def enforces_policy(self, host: HostFacts) -> bool:
+        """Tell whether it filters the packets of containers on a host."""
+        return False
+
+    def find_policy(self, hosts: Iterable[HostFacts], network: str) -> Policy | None:
+        """Return the policy, perhaps without rules, that these hosts have for a network that it carries."""
+        return None
+
+    def list_hosts_in_policy(self, facts: FleetFacts) -> set[str]:
+        """Return the hosts that a rule of its policy names."""
+        return set()

@@ -1,0 +1,82 @@
+"""Finds the backend of a fleet, and the data path of a network."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cache
+from pkgutil import resolve_name
+from typing import TYPE_CHECKING
+
+from overweave.core import registry
+from overweave.core.errors import Refused
+from overweave.core.model import AUTO, Fleet
+from overweave.core.protocols import Progress
+from overweave.overlay.driver.data_path import OVERLAY_DRIVER
+from overweave.remote.facts.engine import NetworkFact
+from overweave.remote.facts.host import HostFacts
+
+if TYPE_CHECKING:
+    from .backend import Backend
+    from .data_path import DataPath
+
+CHOICE = "overweave.backends.choice:with_choice"
+"""Imported by its name: the backends build on this package."""
+
+
+def backend_of(fleet: Fleet) -> Backend:
+    return _load(fleet.backend)
+
+
+@cache
+def _load(name: str) -> Backend:
+    backend: Backend = resolve_name(registry.find(name))
+    return backend
+
+
+def with_backend(fleet: Fleet, hosts: Mapping[str, HostFacts], progress: Progress | None = None) -> Fleet:
+    """The fleet with the backend that ``auto`` stands for, and with its hosts' roles."""
+    if fleet.backend == AUTO:
+        fleet = resolve_name(CHOICE)(fleet, hosts, progress)
+    _refuse_other_kind(fleet, hosts)
+    return backend_of(fleet).assign_roles(fleet, hosts)
+
+
+def _refuse_other_kind(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> None:
+    """No task may take a routed network for an overlay of Docker's, or the other way round."""
+    name, kind = fleet.network.name, backend_of(fleet).data_path.kind
+    other_paths = [path for path in load_data_paths() if path.kind != kind]
+    for host in hosts.values():
+        if found := next((path for path in other_paths if path.carries_network(host, name)), None):
+            raise Refused(
+                f"network {name} is {found.kind}, and keeps its backend",
+                host=host.name,
+                hint="name no backend; or deploy another --network with its own --subnet beside it",
+            )
+
+
+def no_store(fleet: Fleet) -> Refused:
+    backend = backend_of(fleet)
+    return Refused(f"these hosts are in a {backend.noun}, which has no store", hint=backend.instead_of_store)
+
+
+@cache
+def load_data_paths() -> tuple[DataPath, ...]:
+    """Return all built-in data paths. A host may have several, whichever backend the fleet uses."""
+    return (OVERLAY_DRIVER, *map(resolve_name, registry.list_data_paths()))
+
+
+def find_data_path(network: NetworkFact) -> DataPath:
+    """Return the data path of an existing network, or that of the overlay driver if none owns it."""
+    return next((path for path in load_data_paths() if path.owns_network(network)), OVERLAY_DRIVER)
+
+
+def find_subnet_manager(fleet: Fleet) -> str:
+    """Return the name of another program that manages the wanted subnet, or "" if there is none."""
+    return next(filter(None, (path.find_subnet_manager(fleet) for path in load_data_paths())), "")
+
+
+def serves_other_network(host: HostFacts, network: str) -> bool:
+    """Tell whether a data path is installed on a host for another network than this one."""
+    return any(
+        path.is_installed(host) and not path.carries_network(host, network) for path in load_data_paths()
+    )

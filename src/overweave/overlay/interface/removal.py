@@ -1,0 +1,93 @@
+"""How a backend lets hosts go, and how it is removed from all of them. The methods plan, and may raise
+`Refused`; the tasks add the tunnel and the inventory's networks."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from typing import Protocol
+
+from overweave.core.errors import Refused
+from overweave.core.model import Fleet, Host
+from overweave.overlay.proof.matrix import Matrix
+from overweave.overlay.session import Session
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.live import Live
+from overweave.remote.steps import Plan
+
+
+class Dead(Protocol):
+    """What a backend can do about the hosts that `destroy-overlay --dead` names."""
+
+    def forget(self) -> Plan:
+        """Their removal, as by `remove-host --dead`."""
+
+    def refuse_unless_gone(self, facts: FleetFacts) -> None:
+        """Raises `Refused` if other hosts are missing, too, or if one of them answers."""
+
+    def teardown(self, facts: FleetFacts, *, alone: bool = False) -> Plan:
+        """The teardown of the other hosts. ``alone``: without regard for those that are absent."""
+
+
+class RemovalInterface(ABC):
+    """Plans removals. Backends subclass `backend_removal.Removal`, which needs only the three plans."""
+
+    readdress_cost = "Its engine restarts for that"
+    """What it costs a host to get another address."""
+
+    @abstractmethod
+    def plan_leave(
+        self, session: Session, live: Live, name: str, address: str, *, disconnect: bool
+    ) -> tuple[Plan, str]:
+        """The removal of a host that answers, and its address: the given one, if there is one."""
+
+    @abstractmethod
+    def plan_forget(
+        self, session: Session, live: Live, name: str, host: Host | None, address: str
+    ) -> tuple[Plan, str]:
+        """The removal of a host that is gone for good, and the address that it had."""
+
+    def roles_after(self, fleet: Fleet, plan: Plan) -> Fleet:
+        """The fleet with the roles that hosts have taken over by one of these plans."""
+        return fleet
+
+    def facts_after(self, facts: FleetFacts, plan: Plan) -> FleetFacts:
+        """The facts without what a plan of `plan_forget` removes, as far as a deployment would notice."""
+        return facts
+
+    def with_successor(self, fleet: Fleet, name: str, plan: Plan) -> Fleet:
+        """The fleet in which a new machine has the role of the one of its name that the plan forgets."""
+        return fleet
+
+    def prepare_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
+        """What has to happen before a teardown can be planned."""
+        return Plan()
+
+    @abstractmethod
+    def plan_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
+        """``alone``: all machines that are `absent` are known to be dead."""
+
+    def unseen_users(self, session: Session, facts: FleetFacts, plan: Plan) -> list[Refused]:
+        """For containers on the overlay that only the control plane knows."""
+        return []
+
+    @abstractmethod
+    def begin_destroy(self, session: Session) -> None:
+        """Called once before a teardown is applied."""
+
+    def absent(self, facts: FleetFacts) -> dict[str, int]:
+        """Addresses of the overlay's machines that may be dead, each with a TCP port of its engine."""
+        return {}
+
+    @abstractmethod
+    def plan_destroy_without(self, session: Session, facts: FleetFacts, dead: Dead) -> Plan:
+        """Plan the teardown of the hosts that are not ``dead``."""
+
+    def plan_readdress_all(self, facts: FleetFacts) -> Plan:
+        """Plan that all hosts change at once from their addresses in the tunnel to their own. If this is
+        empty, each host has its turn with `readdress`."""
+        return Plan()
+
+    @abstractmethod
+    def readdress(self, session: Session, name: str, before: Callable[[Plan], None]) -> tuple[Plan, Matrix]:
+        """Give a host the address that it would get now, and prove. ``before`` is called with the plan."""

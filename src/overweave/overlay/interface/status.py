@@ -1,0 +1,67 @@
+"""What a backend contributes to `fab status`."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from overweave.core.frozen import frozen
+from overweave.remote.facts.fleet import FleetFacts
+
+from .lookup import backend_of
+
+
+@frozen
+class Membership:
+    """``sees``: how many other engines a host sees alive. ``role``: its part of the control plane, in words.
+    ``down``: what is wrong with that, "" for nothing."""
+
+    registered: bool
+    sees: int
+    role: str = "-"
+    down: str = ""
+
+
+@frozen
+class Words:
+    """``member``: a host that runs a part of the control plane. ``runs_it``: what such a host does, after
+    "none of these hosts". ``label`` precedes the summary. ``gossip``: the report has a line on it."""
+
+    noun: str = "control plane"
+    member: str = "host of the control plane"
+    runs_it: str = "runs the control plane"
+    label: str = ""
+    gossip: bool = False
+
+
+class Status:
+    """What a backend says of itself in `fab status`. The defaults know only which engines take part."""
+
+    words = Words()
+    data: ClassVar[dict[str, object]] = {"in_swarm": False}
+    """Its own fields of the JSON report."""
+
+    def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
+        members = {name for name, host in facts.hosts.items() if backend_of(facts.fleet).is_member(host)}
+        outside = Membership(False, 0, down="the engine is not part of the overlay")
+        return {n: Membership(True, len(members) - 1) if n in members else outside for n in facts.fleet.names}
+
+    def summary(self, facts: FleetFacts) -> str:
+        """The control plane, in a line."""
+        members = self.hosts(facts).values()
+        return f"{sum(member.registered for member in members)} of {len(members)} engines take part"
+
+    def down(self, facts: FleetFacts) -> str:
+        """What is wrong with the control plane as a whole; "" for nothing."""
+        return ""
+
+    def is_led_elsewhere(self, facts: FleetFacts) -> bool:
+        """Whether the control plane was not asked, because other machines than these hosts run it."""
+        return False
+
+    def unlisted(self, facts: FleetFacts) -> list[str]:
+        """A sentence for each member that is none of the hosts."""
+        return []
+
+    def listing(self, facts: FleetFacts, network: str) -> set[str]:
+        """The hosts whose engines should list a network."""
+        return set(facts.fleet.names)
