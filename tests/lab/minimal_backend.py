@@ -5,9 +5,9 @@ from dataclasses import replace
 from overweave.core.errors import Refused
 from overweave.core.model import MANAGER_PORT, VXLAN_PORT
 from overweave.overlay import planner
-from overweave.overlay.backend import Backend
 from overweave.overlay.backend_checks import Checks
 from overweave.overlay.backend_removal import Removal
+from overweave.overlay.driver.backend import OverlayDriverBackend
 from overweave.overlay.images import forget_deployment, provide_images
 from overweave.overlay.network import remove_anchors, remove_gateway_bridge
 from overweave.overlay.phases import make_plan_of
@@ -69,7 +69,7 @@ class MinimalChecks(Checks):
         return replace(live, records=records.records(live.facts))
 
 
-class Minimal(Backend):
+class Minimal(OverlayDriverBackend):
     scope, attachable = "swarm", True
     checks, removal = MinimalChecks(), MinimalRemoval()
 
